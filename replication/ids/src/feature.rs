@@ -263,6 +263,8 @@ impl Feature {
     pub const REPLY_BUDGETS: Self = Self(Level::V9);
     /// An entry names the writes that have met damage on disk.
     pub const FAILED_WRITES: Self = Self(Level::V9);
+    /// `_SUPPLIED` can count the entries that were given back with `XNACK`.
+    pub const RETURNED_ENTRY_SUPPLY: Self = Self(Level::V9);
     /// `_EXPIRERECORDS`.
     pub const PRODUCER_RECORD_EXPIRY: Self = Self(Level::V9);
     /// Hashes with expiring fields go to disk.

@@ -7,6 +7,7 @@ use bailiwick_state_machine::commands::{self, CommandRef, FanOut};
 
 use super::Node;
 use crate::clients::Client;
+use bailiwick_state_machine::commands::{Flag, is_stage_commit};
 
 impl Node {
     /// Logs who is about to run a command, and the moment that a restore needs to undo it.
@@ -28,9 +29,11 @@ impl Node {
     #[inline]
     pub(crate) fn audit_flush(&self, client: &Client, command: CommandRef, database: usize) {
         match command.fan_out {
-            FanOut::Flush if command.name == "flushall" => self.audit(client, command, "all keys"),
+            FanOut::Flush if command.has(Flag::CrossesDatabases) => {
+                self.audit(client, command, "all keys")
+            }
             FanOut::Flush => self.audit(client, command, &format!("database {database}")),
-            FanOut::Stage if command.name == "stagecommit" => {
+            FanOut::Stage if is_stage_commit(&command) => {
                 self.audit(client, command, "the keys of a restore")
             }
             _ => {}

@@ -11,6 +11,7 @@ use tokio::task::{spawn_local, yield_now};
 use tokio::time::timeout;
 
 use super::Worker;
+use bailiwick_state_machine::commands::TransactionStep::{self, Forget, Release};
 
 /// Time for which releases wait for a client that has just been answered.
 const CLIENT_TURNAROUND: Duration = Duration::from_millis(1);
@@ -27,7 +28,7 @@ impl ReleaseDelay {
     pub(crate) fn begin(worker: &Rc<Worker>) -> Option<Self> {
         let may_wait = worker.pending.borrow().iter().all(|it| {
             matches!(&it.request.items[..], [Item::Command { command, .. }]
-                if matches!(command.name, "_release" | "_forget"))
+                if matches!(TransactionStep::of(command), Some(Release | Forget)))
         });
         may_wait.then(|| {
             let (sender, ended) = oneshot::channel();

@@ -252,7 +252,7 @@ fn listing(command: CommandRef, db: u32, args: Args<'_>) -> Option<Listing> {
     match command.fan_out {
         FanOut::Count => Some(Listing::Count { db }),
         FanOut::Flush => Some(Listing::Flush {
-            db: (command.name == "flushdb").then_some(db),
+            db: (!command.has(Flag::CrossesDatabases)).then_some(db),
         }),
         FanOut::Scan => {
             let request = scan_request(args).ok()?;

@@ -75,15 +75,9 @@ impl Outages {
 pub(super) fn is_of_client(proposal: &Proposal) -> bool {
     proposal.request.items.iter().all(|item| match item {
         Item::Command { command, .. } => {
-            let is_listing = matches!(
-                command.name,
-                "_scan" | "_count" | "_randomkey" | "_flush" | "_staged" | "_held"
-            );
-            let is_for_scripts = matches!(command.name, "_findscripts" | "_loadscript");
             !command.has(Flag::Internal)
                 || command.keys != Keys::None
-                || is_listing
-                || is_for_scripts
+                || command.has(Flag::ForClient)
         }
         _ => true,
     })

@@ -26,6 +26,7 @@ use bailiwick_state_machine::commands::CommandRef;
 
 use super::locator::Locator;
 use super::{Route, Routes, keyless_in_transaction};
+use bailiwick_state_machine::commands::Flag;
 
 /// The first and the longest wait before a request is tried again.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
@@ -309,7 +310,7 @@ pub fn keys_of<'a>(request: &'a ProposalRequest, item: &'a Item) -> Vec<&'a [u8]
 /// Whether the children of an item have to have homes before it runs.
 #[must_use]
 pub fn needs_homes(item: &Item) -> bool {
-    item.is_write() || matches!(item, Item::Command { command, .. } if command.name == "_watch")
+    item.is_write() || matches!(item, Item::Command { command, .. } if command.has(Flag::NeedsHome))
 }
 
 /// The group that serves the key, according to the group that was asked.

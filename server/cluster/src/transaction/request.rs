@@ -12,9 +12,10 @@ use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, Sources, finds_keys, is_listing, listed_head, needs_whole_groups,
     reaches_any,
 };
-use bailiwick_state_machine::state::{Watched, is_removal};
+use bailiwick_state_machine::state::Watched;
 
 use crate::routing::retry_policy::keys_of;
+use bailiwick_state_machine::commands::{Flag, Split};
 
 /// One command of a transaction.
 #[derive(Clone, Copy)]
@@ -121,7 +122,7 @@ impl<'a> RequestStep<'a> {
     }
 
     pub(super) fn is_mset(self) -> bool {
-        self.command.name == "mset" && self.args.len() % 2 == 1
+        self.command.split == Split::Pairs && self.args.len() % 2 == 1
     }
 
     /// Whether each group can run it for its own keys.
@@ -262,7 +263,9 @@ impl<'a> TransactionRequest<'a> {
         let mut commands = self.steps.iter().map(|it| it.command);
         if self.is_command {
             // The others need whole values, or have their own way to avoid loans.
-            commands.any(|it| it.runs_script() || matches!(it.name, "smove" | "msetnx"))
+            commands.any(|it| {
+                it.runs_script() || matches!(it.split, Split::Member | Split::PairsIfAbsent)
+            })
         } else if self.concerns_all_keys() {
             // Without a script, each group can answer KEYS and DBSIZE as a step.
             !commands
@@ -277,12 +280,12 @@ impl<'a> TransactionRequest<'a> {
 
     /// Whether it may run on a full disk.
     pub(super) fn only_removes(&self) -> bool {
-        (self.steps.iter()).all(|it| !it.command.is_write() || is_removal(it.command))
+        (self.steps.iter()).all(|it| !it.command.is_write() || it.command.only_removes())
     }
 
     /// The only database that it can use, if there is such a one.
     pub(super) fn database(&self) -> Option<usize> {
-        let crosses = |it: &RequestStep<'_>| matches!(it.command.name, "move" | "copy" | "swapdb");
+        let crosses = |it: &RequestStep<'_>| it.command.has(Flag::CrossesDatabases);
         if self.runs_script() || self.steps.iter().any(crosses) {
             return None;
         }

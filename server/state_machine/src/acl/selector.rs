@@ -8,6 +8,7 @@ use bailiwick_frame::Args;
 use bailiwick_ids::{Feature, Level};
 
 use super::RuleError;
+use crate::commands::Keys;
 use crate::commands::docs::{KeyUse, key_uses};
 use crate::commands::{
     Command, CommandRef, Flag, Handler, NodeCommand, by_id, categories_of, category_names,
@@ -233,10 +234,9 @@ impl Selector {
         let names_keys =
             level.lacks(Feature::PREFIX_AND_CHANNEL_PERMISSIONS) || !names_shard_channels(command);
         if names_keys && !self.has_all_keys && !command.keys.are_hidden_at(level, args) {
-            let uses = match command.name {
-                // The key uses of these commands depend on their options.
-                "set" | "sort" | "bitfield" => &key_uses(&command, args).collect::<Vec<_>>(),
-                _ => &USES[command.id()],
+            let uses = match command.actual_key_uses {
+                Some(_) => &key_uses(&command, args).collect::<Vec<_>>(),
+                None => &USES[command.id()],
             };
             for (nth, at) in command.keys.indexes(args).enumerate() {
                 let key_use = uses.get(nth).or(uses.last()).copied();
@@ -244,7 +244,7 @@ impl Selector {
                     return Some(Denied::Key(at));
                 }
             }
-            if matches!(command.name, "sort" | "sort_ro") && !self.reads_all_keys() {
+            if matches!(command.keys, Keys::Sorted { .. }) && !self.reads_all_keys() {
                 // Such a pattern reads keys that are known only when the command runs.
                 if let Some(at) = sort_patterns(args).first() {
                     return Some(Denied::Key(*at));

@@ -2,11 +2,12 @@
 //!
 //! This module only has the rows; the `node` module has the users and runs these commands.
 
+use super::Family;
 use super::flags::{ADMIN, ANYTIME, UNSCRIPTED};
-use super::{Command, DEFAULT, Group, Handler, NodeCommand};
+use super::{Command, DEFAULT, Group, NodeCommand};
 
 /// Common fields of the subcommands.
-const SUB: Command = Command {
+const SUB: Family = Family {
     arity: 2,
     flags: ADMIN,
     group: Group::Server,
@@ -23,8 +24,7 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     since: "6.0.0",
     complexity: "Depends on subcommand.",
     summary: "Looks after users and what they may do.",
-    subcommands: SUBCOMMANDS,
-    ..DEFAULT
+    ..DEFAULT.container(SUBCOMMANDS)
 }];
 
 static SUBCOMMANDS: &[Command] = &[
@@ -35,16 +35,14 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(1)",
         summary: "Lists the categories, or the commands of one.",
         syntax: "[category]",
-        handler: Handler::Node(NodeCommand::AclCat),
-        ..SUB
+        ..SUB.node(NodeCommand::AclCat)
     },
     Command {
         name: "deluser",
         arity: -3,
         summary: "Removes users and closes their connections.",
         syntax: "username [username ...]",
-        handler: Handler::Node(NodeCommand::AclDeluser),
-        ..SUB
+        ..SUB.node(NodeCommand::AclDeluser)
     },
     Command {
         name: "dryrun",
@@ -53,8 +51,7 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(1)",
         summary: "Says whether a user may run a command, without running it.",
         syntax: "username command [arg [arg ...]]",
-        handler: Handler::Node(NodeCommand::AclDryrun),
-        ..SUB
+        ..SUB.node(NodeCommand::AclDryrun)
     },
     Command {
         name: "genpass",
@@ -63,8 +60,7 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(1)",
         summary: "Makes a password that nobody can guess.",
         syntax: "[bits]",
-        handler: Handler::Node(NodeCommand::AclGenpass),
-        ..SUB
+        ..SUB.node(NodeCommand::AclGenpass)
     },
     Command {
         name: "getuser",
@@ -72,28 +68,24 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of the user's rules",
         summary: "Tells the rules of a user.",
         syntax: "username",
-        handler: Handler::Node(NodeCommand::AclGetuser),
-        ..SUB
+        ..SUB.node(NodeCommand::AclGetuser)
     },
     Command {
         name: "help",
         flags: ANYTIME,
         complexity: "O(1)",
         summary: "Lists the subcommands.",
-        handler: Handler::Node(NodeCommand::Help),
-        ..SUB
+        ..SUB.node(NodeCommand::Help)
     },
     Command {
         name: "list",
         summary: "Lists all users with their rules, as lines of the file.",
-        handler: Handler::Node(NodeCommand::AclList),
-        ..SUB
+        ..SUB.node(NodeCommand::AclList)
     },
     Command {
         name: "load",
         summary: "Reads the users from the file.",
-        handler: Handler::Node(NodeCommand::AclLoad),
-        ..SUB
+        ..SUB.node(NodeCommand::AclLoad)
     },
     Command {
         name: "log",
@@ -101,14 +93,12 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of entries",
         summary: "Shows what was denied lately, or forgets it.",
         syntax: "[count | RESET]",
-        handler: Handler::Node(NodeCommand::AclLog),
-        ..SUB
+        ..SUB.node(NodeCommand::AclLog)
     },
     Command {
         name: "save",
         summary: "Writes the users to the file.",
-        handler: Handler::Node(NodeCommand::AclSave),
-        ..SUB
+        ..SUB.node(NodeCommand::AclSave)
     },
     Command {
         name: "setuser",
@@ -116,21 +106,18 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of rules",
         summary: "Makes a user, or changes its rules.",
         syntax: "username [rule [rule ...]]",
-        handler: Handler::Node(NodeCommand::AclSetuser),
-        ..SUB
+        ..SUB.node(NodeCommand::AclSetuser)
     },
     Command {
         name: "users",
         summary: "Lists the names of all users.",
-        handler: Handler::Node(NodeCommand::AclUsers),
-        ..SUB
+        ..SUB.node(NodeCommand::AclUsers)
     },
     Command {
         name: "whoami",
         flags: UNSCRIPTED,
         complexity: "O(1)",
         summary: "Tells which user the connection is.",
-        handler: Handler::Node(NodeCommand::AclWhoami),
-        ..SUB
+        ..SUB.node(NodeCommand::AclWhoami)
     },
 ];

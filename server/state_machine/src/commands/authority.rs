@@ -41,11 +41,13 @@ use bailiwick_keyspace::{Fullness, Keyspace, Layout, SlotRange, Visibility};
 use super::WriteHandler;
 use super::effects::MoveAttempt;
 use super::flags::{INTERNAL, WRITE};
+use super::flags::{KEEPS_KEYS, UNSYNCED};
 use super::key_change::ChangeKind;
 use super::spread::{self, drop_staged};
-use super::{Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, WriteContext};
+use super::{Change, Family, Pages, Returns};
+use super::{Command, CommandError, DEFAULT, Flag, Group, Outcome, WriteContext};
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     flags: WRITE | INTERNAL,
     group: Group::Cluster,
     ..DEFAULT
@@ -55,106 +57,104 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_group",
         arity: -3,
-        handler: Handler::Write(group),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, group)
     },
     Command {
         name: "_members",
         arity: -4,
-        handler: Handler::Write(members),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, members)
     },
     Command {
         name: "_founded",
         arity: 1,
-        handler: Handler::Write(founded),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, founded)
     },
     Command {
         name: "_delegate",
         arity: 3,
-        handler: Handler::Write(delegate),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, delegate)
     },
     Command {
         name: "_move",
         arity: 3,
-        handler: Handler::Write(relocate),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, relocate)
     },
     Command {
         name: "_drop",
         arity: 2,
-        handler: Handler::Write(drop_prefix),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, drop_prefix)
     },
     Command {
         name: "_settle",
         arity: 4,
-        handler: Handler::Write(settle),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, settle)
     },
     Command {
         name: "_leave",
         arity: 4,
-        handler: Handler::Write(leave),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, leave)
     },
     Command {
         name: "_freeze",
         arity: -3,
-        handler: Handler::Write(freeze),
-        ..ROW
+        flags: ROW.flags | Flag::Surrenders as u64,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, freeze)
     },
     Command {
         name: "_thaw",
         arity: -3,
-        handler: Handler::Write(thaw),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, thaw)
     },
     Command {
         name: "_depart",
         arity: 4,
-        handler: Handler::Write(depart),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, depart)
     },
     Command {
         name: "_reclaim",
         arity: 7,
-        flags: WRITE | INTERNAL | Flag::Level6 as u32,
-        handler: Handler::Write(reclaim),
-        ..ROW
+        flags: WRITE | INTERNAL | Flag::Level6 as u64,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, reclaim)
     },
     Command {
         name: "_arrive",
         arity: 5,
-        handler: Handler::Write(arrive),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS | Flag::BringsKeys as u64,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, arrive)
     },
     Command {
         name: "_import",
         arity: 6,
-        handler: Handler::Write(import),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS | UNSYNCED | Flag::BringsKeys as u64,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, import)
     },
     Command {
         name: "_commit",
         arity: -7,
-        handler: Handler::Write(commit),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, commit)
     },
     Command {
         name: "_receive",
         arity: -9,
-        flags: WRITE | INTERNAL | Flag::Level7 as u32,
-        handler: Handler::Write(receive),
-        ..ROW
+        flags: WRITE | INTERNAL | Flag::Level7 as u64,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, receive)
     },
     Command {
         name: "_abort",
         arity: 4,
-        handler: Handler::Write(abort),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, abort)
     },
 ];
 

@@ -3,8 +3,10 @@
 use bailiwick_authority::authority::{Holdings, NotServed, Refusal, Status};
 use bailiwick_frame::{Args, Encoder};
 
+use super::flags::{FOR_CLIENT, LEVEL_6};
 use super::flags::{INTERNAL, LEVEL_8, READONLY};
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler};
+use super::{Command, CommandError, DEFAULT, Flag, Outcome, ReadContext, ReadHandler};
+use super::{Pages, Returns};
 
 pub(super) static COMMANDS: &[Command] = &[
     // prefix -> the epoch at which the group serves it; 0 if it does not, or an error if it has
@@ -14,7 +16,7 @@ pub(super) static COMMANDS: &[Command] = &[
     row("_status", status),
     // prefix -> everything that the group knows about it and those below it, as `Holdings`.
     Command {
-        flags: INTERNAL | READONLY | Flag::Level6 as u32,
+        flags: INTERNAL | READONLY | LEVEL_6 | FOR_CLIENT,
         ..row("_held", held)
     },
     // name -> the number of the group with this name, for the root group; -1 if there is none.
@@ -27,7 +29,7 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     // reason -> nothing: it stands in the log for a request that was not served for this reason.
     Command {
-        flags: INTERNAL | READONLY | Flag::Level7 as u32,
+        flags: INTERNAL | READONLY | Flag::Level7 as u64,
         ..row("_unserved", unserved)
     },
 ];
@@ -37,8 +39,7 @@ const fn row(name: &'static str, handler: ReadHandler) -> Command {
         name,
         arity: 2,
         flags: INTERNAL | READONLY,
-        handler: Handler::Read(handler),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, handler)
     }
 }
 

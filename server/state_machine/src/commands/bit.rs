@@ -7,20 +7,22 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 
 use super::bit_scan::{count_ones, first_bit};
+use super::flags::{CLAIMS, REPEATABLE};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
 use super::parse::integer;
 use super::range::clip;
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, ReadContext,
-    StringRef, WriteContext, check_string_len, is_option,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, ReadContext, StringRef,
+    WriteContext, check_string_len, is_option,
 };
+use super::{Change, Family, Pages, Returns};
 use crate::commands::key_uses;
 
 const BAD_OFFSET: CommandError =
     CommandError::text("ERR bit offset is not an integer or out of range");
 const BAD_BIT: CommandError = CommandError::text("ERR bit is not an integer or out of range");
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::Bitmap as u32,
     keys: Keys::FIRST,
     group: Group::Bitmap,
@@ -32,13 +34,12 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "setbit",
         arity: 4,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE | CLAIMS,
         since: "2.2.0",
         summary: "Sets or clears one bit of a string and replies with what it was.",
         syntax: "key offset value",
-        handler: Handler::Write(setbit),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, setbit)
     },
     Command {
         name: "getbit",
@@ -47,9 +48,8 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.2.0",
         summary: "Replies with one bit of a string.",
         syntax: "key offset",
-        handler: Handler::Read(getbit),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, getbit)
     },
     Command {
         name: "bitcount",
@@ -59,9 +59,8 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of bytes looked at.",
         summary: "Counts the bits that are set in a string or a part of it.",
         syntax: "key [start end [BYTE | BIT]]",
-        handler: Handler::Read(bitcount),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, bitcount)
     },
     Command {
         name: "bitpos",
@@ -71,9 +70,8 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of bytes looked at.",
         summary: "Finds the first bit that is set, or clear, in a string or a part of it.",
         syntax: "key bit [start [end [BYTE | BIT]]]",
-        handler: Handler::Read(bitpos),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, bitpos)
     },
 ];
 

@@ -6,16 +6,20 @@
 
 use bailiwick_frame::{Args, Encoder};
 
+use super::EffectRule;
+use super::Event;
 use super::field::Field;
+use super::flags::CLAIMS;
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
 use super::parse::integer;
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, ReadContext,
-    StringRef, WriteContext, check_string_len,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, ReadContext, StringRef,
+    WriteContext, check_string_len,
 };
+use super::{Change, Family, Pages, Returns};
 use crate::commands::key_uses;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     arity: -2,
     categories: Category::Bitmap as u32,
     keys: Keys::FIRST,
@@ -28,16 +32,18 @@ const ROW: Command = Command {
 pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "bitfield",
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS,
         since: "3.2.0",
         summary: "Reads and writes integers of any width within a string.",
         syntax: "key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] \
                  <SET encoding offset value | INCRBY encoding offset increment> \
                  [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] \
                  <SET encoding offset value | INCRBY encoding offset increment> ...]]",
-        handler: Handler::Write(bitfield),
         key_uses: &[key_uses::DEPENDS],
-        ..ROW
+        effects: EffectRule::UNCOUNTED_REQUEST,
+        event: Event::As("setbit"),
+        actual_key_uses: Some(key_uses::of_bitfield),
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, bitfield)
     },
     Command {
         name: "bitfield_ro",
@@ -45,9 +51,8 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "6.0.0",
         summary: "Reads integers of any width within a string.",
         syntax: "key [GET encoding offset [GET encoding offset ...]]",
-        handler: Handler::Read(bitfield_ro),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, bitfield_ro)
     },
 ];
 

@@ -4,18 +4,22 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Expiry, NewValue, Object};
 
+use super::EffectRule;
+use super::Event;
+use super::flags::CLAIMS;
 use super::flags::{DENYOOM, WRITE};
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, StringRef,
-    WriteContext, is_option,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, StringRef, WriteContext,
+    is_option,
 };
+use super::{Change, Pages, Returns, Split};
 use crate::commands::key_uses;
 
 /// The rows of this module.
 pub(super) static COMMANDS: &[Command] = &[Command {
     name: "bitop",
     arity: -4,
-    flags: WRITE | DENYOOM,
+    flags: WRITE | DENYOOM | CLAIMS,
     categories: Category::Bitmap as u32,
     keys: Keys::Range {
         first: 2,
@@ -27,9 +31,11 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     complexity: "O(N), N being the total length of the strings.",
     summary: "Stores what a bitwise operation makes of one or more strings.",
     syntax: "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
-    handler: Handler::Write(bitop),
     key_uses: &[key_uses::OVERWRITE, key_uses::READ],
-    ..DEFAULT
+    effects: EffectRule::SECOND_VALUE,
+    event: Event::As("set"),
+    split: Split::Never,
+    ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, bitop)
 }];
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -25,7 +25,9 @@ use bailiwick_ids::Feature;
 
 use super::decimal::Decimal;
 use super::flags::{DENYOOM, INTERNAL, WRITE};
+use super::flags::{KEEPS_KEYS, UNSYNCED};
 use super::parse::integer;
+use super::{Change, Family, Flag, Pages, Returns};
 use super::{
     Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, Timeout,
     WriteCaller, WriteContext, events, is_option, lookup_logged,
@@ -35,54 +37,53 @@ use crate::waiters::{AwaitedType, Awaits, Waiter, WaiterId, Waiters};
 /// Index at which the wrapped request begins.
 const REQUEST_AT: u8 = 6;
 
-const BLOCK: Command = Command {
+const BLOCK: Family = Family {
     arity: -(REQUEST_AT as i16 + 1),
-    flags: WRITE | INTERNAL,
+    flags: WRITE | INTERNAL | UNSYNCED,
     keys: Keys::Inner { at: REQUEST_AT },
     group: Group::Generic,
     since: "0.1.0",
     summary: "Runs a request, or has its client wait for its keys.",
     syntax: "node incarnation number protocol arrival command [arg ...]",
-    handler: Handler::Write(block),
     ..DEFAULT
 };
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_block",
-        ..BLOCK
+        ..BLOCK.write(Change::Any, Returns::Carried, Pages::Inner, block)
     },
     Command {
         name: "_blockgrow",
-        flags: WRITE | INTERNAL | DENYOOM,
-        ..BLOCK
+        flags: WRITE | INTERNAL | DENYOOM | UNSYNCED,
+        ..BLOCK.write(Change::Any, Returns::Carried, Pages::Inner, block)
     },
     Command {
         name: "_look",
         arity: 4,
+        flags: BLOCK.flags | KEEPS_KEYS,
         keys: Keys::None,
         summary: "Fetches the reply of a client that has waited.",
         syntax: "node incarnation number",
-        handler: Handler::Write(look),
-        ..BLOCK
+        ..BLOCK.write(Change::Any, Returns::Delivered, Pages::None, look)
     },
     Command {
         name: "_unblock",
         arity: 4,
+        flags: BLOCK.flags | KEEPS_KEYS | Flag::EndsWait as u64,
         keys: Keys::None,
         summary: "Ends the waiting of a client.",
         syntax: "node incarnation number",
-        handler: Handler::Write(unblock),
-        ..BLOCK
+        ..BLOCK.write(Change::Any, Returns::Delivered, Pages::None, unblock)
     },
     Command {
         name: "_forsake",
         arity: 4,
+        flags: BLOCK.flags | KEEPS_KEYS,
         keys: Keys::None,
         summary: "Ends the waiting of all clients of a node that nobody hears of.",
         syntax: "node incarnation is-over",
-        handler: Handler::Write(expire_node),
-        ..BLOCK
+        ..BLOCK.write(Change::Any, Returns::Short, Pages::None, expire_node)
     },
 ];
 

@@ -6,15 +6,18 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::list::{End, List};
 
+use super::EffectRule;
 use super::block::{nothing_there, seconds};
+use super::flags::MOVES;
 use super::flags::{BLOCKING, DENYOOM, WRITE};
 use super::list::{ROW, take_one, write_element};
 use super::list_move::{ListMultiPop, TWO_KEYS, end, move_element};
-use super::{Command, Flag, Handler, Keys, Outcome, Timeout, WriteContext};
+use super::{Change, Family, Pages, Returns, Split};
+use super::{Command, Flag, Keys, Outcome, Timeout, WriteContext};
 use crate::commands::key_uses;
 use crate::waiters::{AwaitedType, Awaits};
 
-const POP: Command = Command {
+const POP: Family = Family {
     arity: -3,
     flags: WRITE | BLOCKING,
     keys: Keys::Range {
@@ -26,6 +29,8 @@ const POP: Command = Command {
     complexity: "O(N), N being the number of keys.",
     syntax: "key [key ...] timeout",
     timeout: Timeout::Last,
+    split: Split::Sources,
+    effects: EffectRule::UNBLOCKED_POP,
     ..ROW
 };
 
@@ -35,50 +40,50 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "blpop",
         summary: "Takes an element off the left end of the first list among several keys, and waits \
                   for one if there is none.",
-        handler: Handler::Write(blpop),
         key_uses: &[key_uses::REMOVE],
-        ..POP
+        ..POP.write(Change::Shrinks, Returns::Popped, Pages::LIST_FIRST, blpop)
     },
     Command {
         name: "brpop",
         summary: "Takes an element off the right end of the first list among several keys, and \
                   waits for one if there is none.",
-        handler: Handler::Write(brpop),
         key_uses: &[key_uses::REMOVE],
-        ..POP
+        ..POP.write(Change::Shrinks, Returns::Popped, Pages::LIST_LAST, brpop)
     },
     Command {
         name: "blmove",
         arity: 6,
-        flags: WRITE | BLOCKING | DENYOOM,
+        flags: WRITE | BLOCKING | DENYOOM | MOVES,
         keys: TWO_KEYS,
         since: "6.2.0",
         summary: "Takes an element off an end of a list, for which it waits if need be, and puts it \
                   at an end of another one.",
         syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
         timeout: Timeout::Last,
-        handler: Handler::Write(blmove),
         key_uses: &[key_uses::REMOVE, key_uses::EXTEND],
-        ..ROW
+        effects: EffectRule::UNBLOCKED_MOVE,
+        split: Split::Sources,
+        ..ROW.write(Change::Any, Returns::Popped, Pages::LIST_MOVE, blmove)
     },
     Command {
         name: "brpoplpush",
         arity: 4,
-        flags: WRITE | BLOCKING | DENYOOM,
+        flags: WRITE | BLOCKING | DENYOOM | MOVES,
         keys: TWO_KEYS,
         since: "2.2.0",
         summary: "Takes an element off the right end of a list, for which it waits if need be, and \
                   puts it at the left end of another one.",
         syntax: "source destination timeout",
         timeout: Timeout::Last,
-        handler: Handler::Write(brpoplpush),
         key_uses: &[key_uses::REMOVE, key_uses::EXTEND],
-        ..ROW
+        effects: EffectRule::UNBLOCKED_MOVE,
+        split: Split::Sources,
+        ..ROW.write(Change::Any, Returns::Popped, Pages::LIST_ROTATE, brpoplpush)
     },
     Command {
         name: "blmpop",
         arity: -5,
-        flags: WRITE | BLOCKING | Flag::Movablekeys as u32,
+        flags: WRITE | BLOCKING | Flag::Movablekeys as u64,
         keys: Keys::counted(2),
         since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M the number of elements taken.",
@@ -86,9 +91,15 @@ pub(super) static COMMANDS: &[Command] = &[
                   if there is none.",
         syntax: "timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
         timeout: Timeout::First,
-        handler: Handler::Write(blmpop),
         key_uses: &[key_uses::REMOVE],
-        ..ROW
+        effects: EffectRule::UNBLOCKED_MULTI_POP,
+        split: Split::Sources,
+        ..ROW.write(
+            Change::Shrinks,
+            Returns::Popped,
+            Pages::LIST_BLOCKING_MULTI_POP,
+            blmpop,
+        )
     },
 ];
 
@@ -152,18 +163,7 @@ fn blmpop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     nothing_there(ctx.may_wait, || for_lists(pop.keys()), || out.null_array())
 }
 
-/// What one of these commands waits for; `None` if its options are wrong.
-pub(super) fn awaits_of(command: &Command, args: Args<'_>) -> Option<Awaits> {
-    let keys = match command.name {
-        "blmpop" => return Some(for_lists(ListMultiPop::parse(args, 2).ok()?.keys())),
-        "blmove" => end(args, 3).and(end(args, 4)).map(|_| 1).ok()?,
-        "brpoplpush" => 1,
-        _ => args.len() - 2,
-    };
-    Some(for_lists(args.iter().skip(1).take(keys)))
-}
-
-fn for_lists<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Awaits {
+pub(super) fn for_lists<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Awaits {
     Awaits {
         kind: AwaitedType::List,
         or_absent: false,

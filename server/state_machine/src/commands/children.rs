@@ -12,12 +12,12 @@ use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::authority::{MALFORMED, apply_effect, carry_out, drain_locks, group_at, number};
-use super::flags::{INTERNAL, LEVEL_8, WRITE};
+use super::flags::KEEPS_KEYS;
+use super::flags::LEVEL_8;
 use super::key_change::ChangeKind;
-use super::{
-    Command, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler, WriteContext, WriteHandler,
-    spread,
-};
+use super::placement::row;
+use super::{Change, Pages, Returns};
+use super::{Command, DEFAULT, Flag, Outcome, ReadContext, ReadHandler, WriteContext, spread};
 
 /// Maximum number of departed children that one entry forgets.
 const FORGOTTEN_AT_ONCE: usize = 4096;
@@ -26,24 +26,21 @@ pub(super) static COMMANDS: &[Command] = &[
     // For the owner of the parent: prefix version delimiter -> OK. An empty delimiter ends the rule.
     Command {
         group: super::Group::Cluster,
-        ..write("_each", 4, each)
+        ..row("_each", 4, Change::Removes, KEEPS_KEYS, each)
     },
     // prefix keys -> OK. Gives children to about so many keys from before the rule, or ends a
     // family that has gathered its children.
-    write("_divide", 3, divide),
+    row("_divide", 3, Change::Any, KEEPS_KEYS, divide),
     // child group policies -> its home. The group was chosen by this version of the policies.
-    write("_claim", 4, claim),
+    row("_claim", 4, Change::Any, 0, claim),
     // child -> its home: `none`, `group`, or `group epoch policies` if it has yet to be adopted.
     read("_homeof", 2, home_of),
     // child epoch -> OK.
-    write("_vacate", 3, vacate),
+    row("_vacate", 3, Change::Any, 0, vacate),
     // child epoch is-served -> OK.
-    write("_settlechild", 4, settle),
+    row("_settlechild", 4, Change::Any, 0, settle),
     // child epoch fence -> OK. Settles a child that its home has released with this fencing counter.
-    Command {
-        flags: INTERNAL | WRITE | LEVEL_8,
-        ..write("_endchild", 4, end)
-    },
+    row("_endchild", 4, Change::Any, LEVEL_8, end),
     // head group -> the floor.
     read("_floorof", 3, floor_of),
     // head first count -> (child | epoch | group)*.
@@ -51,33 +48,22 @@ pub(super) static COMMANDS: &[Command] = &[
     // prefix -> the stage of its family, `none`, or an error if it could not have any.
     read("_family", 2, family),
     // For the home: child epoch policies -> OK.
-    write("_adopt", 4, adopt),
+    row("_adopt", 4, Change::Any, 0, adopt),
     // child epoch -> 1 if it is still served. Otherwise the fencing counter as a simple string, or 0
     // below level 8.
-    write("_releasechild", 3, release),
+    row("_releasechild", 3, Change::Any, 0, release),
     // child epoch -> OK. It was reclaimed, and its keys are dropped.
-    write("_yieldchild", 3, yield_child),
+    row("_yieldchild", 3, Change::Any, 0, yield_child),
     // head floor -> 1 if there is more to forget, else 0.
-    write("_floor", 3, floor),
+    row("_floor", 3, Change::Removes, KEEPS_KEYS, floor),
 ];
-
-const fn write(name: &'static str, arity: i16, handler: WriteHandler) -> Command {
-    Command {
-        name,
-        arity,
-        flags: Flag::Write as u32 | Flag::Internal as u32 | Flag::Level7 as u32,
-        handler: Handler::Write(handler),
-        ..DEFAULT
-    }
-}
 
 const fn read(name: &'static str, arity: i16, handler: ReadHandler) -> Command {
     Command {
         name,
         arity,
-        flags: Flag::Readonly as u32 | Flag::Internal as u32 | Flag::Level7 as u32,
-        handler: Handler::Read(handler),
-        ..DEFAULT
+        flags: Flag::Readonly as u64 | Flag::Internal as u64 | Flag::Level7 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, handler)
     }
 }
 

@@ -3,7 +3,7 @@
 //! This module only has the rows; the `node` module has the connections and runs these commands.
 
 use super::flags::{ADMIN, ANYTIME, UNSCRIPTED};
-use super::{Category, Command, DEFAULT, Group, Handler, NodeCommand};
+use super::{Category, Command, DEFAULT, Group, NodeCommand};
 
 pub(super) static COMMANDS: &[Command] = &[Command {
     name: "client",
@@ -12,8 +12,7 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     since: "2.4.0",
     complexity: "Depends on subcommand.",
     summary: "Looks after connections.",
-    subcommands: CLIENT_SUBCOMMANDS,
-    ..DEFAULT
+    ..DEFAULT.container(CLIENT_SUBCOMMANDS)
 }];
 
 static CLIENT_SUBCOMMANDS: &[Command] = &[
@@ -27,8 +26,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Says whether the keys of the next command are to be tracked.",
         syntax: "<YES | NO>",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientCaching),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientCaching)
     },
     Command {
         name: "getname",
@@ -39,8 +37,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         since: "2.6.9",
         summary: "Tells the connection's name.",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientGetname),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientGetname)
     },
     Command {
         name: "getredir",
@@ -51,8 +48,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         since: "6.0.0",
         summary: "Tells to which connection invalidations are redirected.",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientGetredir),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientGetredir)
     },
     Command {
         name: "help",
@@ -63,8 +59,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         since: "5.0.0",
         summary: "Lists the subcommands.",
         parent: "client",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "id",
@@ -75,8 +70,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         since: "5.0.0",
         summary: "Tells the connection's number.",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientId),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientId)
     },
     Command {
         name: "info",
@@ -87,9 +81,8 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         since: "6.2.0",
         summary: "Describes this connection.",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientInfo),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientInfo)
     },
     Command {
         name: "kill",
@@ -110,8 +103,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
                  | MAXAGE seconds | IDLE seconds | NAME name | FLAGS flags | DB db | IP ip \
                  | LIB-NAME libname | LIB-VER libver> ...]>",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientKill),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientKill)
     },
     Command {
         name: "list",
@@ -127,9 +119,8 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
                  [MAXAGE seconds] [IDLE seconds] [NAME name] [FLAGS flags] [DB db] [IP ip] \
                  [LIB-NAME libname] [LIB-VER libver]",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientList),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientList)
     },
     Command {
         name: "no-evict",
@@ -141,8 +132,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Exempts the connection from being closed when clients take too much memory.",
         syntax: "<ON | OFF>",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientNoEvict),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientNoEvict)
     },
     Command {
         name: "no-touch",
@@ -154,8 +144,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Keeps the connection's reads from counting as accesses.",
         syntax: "<ON | OFF>",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientNoTouch),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientNoTouch)
     },
     Command {
         name: "pause",
@@ -167,8 +156,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Holds commands back for a time.",
         syntax: "timeout [WRITE | ALL]",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientPause),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientPause)
     },
     Command {
         name: "reply",
@@ -180,8 +168,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Switches replies on or off.",
         syntax: "<ON | OFF | SKIP>",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientReply),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientReply)
     },
     Command {
         name: "setinfo",
@@ -193,9 +180,8 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Records the name and version of the client library, or the trace of the next commands.",
         syntax: "<LIB-NAME libname | LIB-VER libver | TRACEPARENT traceparent>",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientSetinfo),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientSetinfo)
     },
     Command {
         name: "setname",
@@ -207,8 +193,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Names the connection.",
         syntax: "connection-name",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientSetname),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientSetname)
     },
     Command {
         name: "tracking",
@@ -222,8 +207,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         syntax: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] \
                  [OPTIN] [OPTOUT] [NOLOOP]",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientTracking),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientTracking)
     },
     Command {
         name: "trackinginfo",
@@ -234,8 +218,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         since: "6.2.0",
         summary: "Tells how the connection is told of changed keys.",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientTrackinginfo),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientTrackinginfo)
     },
     Command {
         name: "unblock",
@@ -248,8 +231,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Wakes a connection that waits in a blocking command.",
         syntax: "client-id [TIMEOUT | ERROR]",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientUnblock),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientUnblock)
     },
     Command {
         name: "unpause",
@@ -261,7 +243,6 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of held connections",
         summary: "Lets held commands go on.",
         parent: "client",
-        handler: Handler::Node(NodeCommand::ClientUnpause),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClientUnpause)
     },
 ];

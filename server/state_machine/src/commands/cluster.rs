@@ -3,13 +3,14 @@
 //! This module only has the rows; the `node` module runs these commands. GROUP and ROUTE do not
 //! exist in Redis.
 
+use super::Family;
 use super::flags::ANYTIME;
-use super::{Category, Command, DEFAULT, Flag, Group, Handler, NodeCommand};
+use super::{Category, Command, DEFAULT, Flag, Group, NodeCommand};
 
 /// Flags of commands that change a group: for administrators, at any time, but not where others
 /// would have to wait for the end of the change.
-pub(super) const CHANGES_GROUP: u32 =
-    Flag::Admin as u32 | Flag::Noscript as u32 | Flag::NoMulti as u32 | ANYTIME;
+pub(super) const CHANGES_GROUP: u64 =
+    Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoMulti as u64 | ANYTIME;
 /// Bailiwick version that introduced the commands that Redis does not have.
 pub(super) const SINCE: &str = "0.1.0";
 /// The version that introduced the planner.
@@ -23,8 +24,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "3.0.0",
         complexity: "Depends on subcommand.",
         summary: "Reports on the cluster.",
-        subcommands: CLUSTER_SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(CLUSTER_SUBCOMMANDS)
     },
     Command {
         name: "group",
@@ -33,8 +33,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: SINCE,
         complexity: "Depends on subcommand.",
         summary: "Reports on replicated groups, and changes who takes part in them.",
-        subcommands: GROUP_SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(GROUP_SUBCOMMANDS)
     },
     Command {
         name: "sentinel",
@@ -44,8 +43,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.8.4",
         summary: "Tells clients of Redis Sentinel which node leads.",
         syntax: "subcommand [name]",
-        handler: Handler::Node(NodeCommand::Sentinel),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Sentinel)
     },
     Command {
         name: "route",
@@ -54,25 +52,23 @@ pub(super) static COMMANDS: &[Command] = &[
         since: SINCE,
         complexity: "Depends on subcommand.",
         summary: "Tells where keys live, and whether clients are sent there.",
-        subcommands: ROUTE_SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(ROUTE_SUBCOMMANDS)
     },
 ];
 
 /// Common fields of Redis's commands for managing slots and nodes. Here slots follow from prefixes,
 /// and nodes are members of groups, so all of these are refused.
-const REFUSED: Command = Command {
-    flags: Flag::Admin as u32 | Flag::Stale as u32 | Flag::NoAsyncLoading as u32,
+const REFUSED: Family = Family {
+    flags: Flag::Admin as u64 | Flag::Stale as u64 | Flag::NoAsyncLoading as u64,
     group: Group::Cluster,
     summary: "Refused: slots follow from prefixes, and nodes are members of groups.",
     parent: "cluster",
-    handler: Handler::Node(NodeCommand::ClusterRefused),
     ..DEFAULT
 };
 
 /// Common fields of the commands that add and remove nodes, which wait for other nodes.
-const CHANGES_NODES: Command = Command {
-    flags: REFUSED.flags | Flag::Noscript as u32 | Flag::NoMulti as u32,
+const CHANGES_NODES: Family = Family {
+    flags: REFUSED.flags | Flag::Noscript as u64 | Flag::NoMulti as u64,
     ..REFUSED
 };
 
@@ -82,85 +78,82 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         arity: -3,
         since: "3.0.0",
         syntax: "slot [slot ...]",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "addslotsrange",
         arity: -4,
         since: "7.0.0",
         syntax: "start-slot end-slot [start-slot end-slot ...]",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "bumpepoch",
         arity: 2,
         since: "3.0.0",
         tips: &["nondeterministic_output"],
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "count-failure-reports",
         arity: 3,
-        flags: Flag::Admin as u32 | Flag::Stale as u32,
+        flags: Flag::Admin as u64 | Flag::Stale as u64,
         group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Counts the reports that a node has failed: none, because each node sees its own links.",
         syntax: "node-id",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterCountfailurereports),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterCountfailurereports)
     },
     Command {
         name: "countkeysinslot",
         arity: 3,
-        flags: Flag::Stale as u32,
+        flags: Flag::Stale as u64,
         group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of keys of the groups that this node leads",
         summary: "Counts the keys of a slot in the groups that this node leads.",
         syntax: "slot",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterCountkeysinslot),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterCountkeysinslot)
     },
     Command {
         name: "delslots",
         arity: -3,
         since: "3.0.0",
         syntax: "slot [slot ...]",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "delslotsrange",
         arity: -4,
         since: "7.0.0",
         syntax: "start-slot end-slot [start-slot end-slot ...]",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "drain",
         arity: -3,
-        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::Level7 as u64,
         since: SINCE_PLANNER,
         summary: "Has the planner move everything off a node, so that it can be forgotten.",
         syntax: "node-id [CANCEL]",
-        handler: Handler::Node(NodeCommand::ClusterDrain),
-        ..CHANGES_NODES
+        ..CHANGES_NODES.node(NodeCommand::ClusterDrain)
     },
     Command {
         name: "failover",
         arity: -2,
         since: "3.0.0",
         syntax: "[FORCE | TAKEOVER]",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "flushslots",
         arity: 2,
         since: "3.0.0",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "forget",
@@ -168,8 +161,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         since: "3.0.0",
         summary: "Removes a node that holds nothing from the cluster, for good.",
         syntax: "node-id [ERASED]",
-        handler: Handler::Node(NodeCommand::ClusterForget),
-        ..CHANGES_NODES
+        ..CHANGES_NODES.node(NodeCommand::ClusterForget)
     },
     Command {
         name: "found",
@@ -177,22 +169,20 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         since: SINCE,
         summary: "Makes a node that runs alone the first member of a cluster, with its data.",
         syntax: "[name]",
-        handler: Handler::Node(NodeCommand::ClusterFound),
-        ..CHANGES_NODES
+        ..CHANGES_NODES.node(NodeCommand::ClusterFound)
     },
     Command {
         name: "getkeysinslot",
         arity: 4,
-        flags: Flag::Stale as u32,
+        flags: Flag::Stale as u64,
         group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of keys of the groups that this node leads",
         summary: "Lists keys of a slot in the groups that this node leads.",
         syntax: "slot count",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterGetkeysinslot),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterGetkeysinslot)
     },
     Command {
         name: "help",
@@ -202,8 +192,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         since: "5.0.0",
         summary: "Lists the subcommands.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "info",
@@ -214,9 +203,8 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of groups",
         summary: "Reports how many slots and nodes there are, and how many of them can be reached.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterInfo),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterInfo)
     },
     Command {
         name: "keyslot",
@@ -228,8 +216,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         summary: "Tells the slot of a key.",
         syntax: "key",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterKeyslot),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterKeyslot)
     },
     Command {
         name: "links",
@@ -240,9 +227,8 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows the state and the counters of the link to each other node.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterLinks),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterLinks)
     },
     Command {
         name: "meet",
@@ -250,8 +236,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         since: "3.0.0",
         syntax: "ip port [cluster-bus-port]",
         summary: "Brings this node and another into one cluster; one of them must be empty and alone.",
-        handler: Handler::Node(NodeCommand::ClusterMeet),
-        ..CHANGES_NODES
+        ..CHANGES_NODES.node(NodeCommand::ClusterMeet)
     },
     Command {
         name: "members",
@@ -262,8 +247,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows what nodes say of themselves, and whether they seem to be there.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterMembers),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterMembers)
     },
     Command {
         name: "myid",
@@ -273,8 +257,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         since: "3.0.0",
         summary: "Tells the name of this node.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterMyid),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterMyid)
     },
     Command {
         name: "myshardid",
@@ -284,9 +267,8 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         since: "7.2.0",
         summary: "Tells the name of the group whose slots this node serves or copies.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterMyshardid),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterMyshardid)
     },
     Command {
         name: "nodes",
@@ -297,50 +279,47 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Lists the nodes with their roles and slots.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterNodes),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterNodes)
     },
     Command {
         name: "plan",
         arity: -2,
-        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::Level7 as u64,
         since: SINCE_PLANNER,
         complexity: "O(N) where N is the number of groups",
         summary: "Shows what the planner does and why, or pauses and resumes it.",
         syntax: "[PAUSE | RESUME]",
-        handler: Handler::Node(NodeCommand::ClusterPlan),
         tips: &["nondeterministic_output"],
-        ..CHANGES_NODES
+        ..CHANGES_NODES.node(NodeCommand::ClusterPlan)
     },
     Command {
         name: "replicas",
         arity: 3,
-        flags: Flag::Admin as u32 | ANYTIME,
+        flags: Flag::Admin as u64 | ANYTIME,
         group: Group::Cluster,
         since: "5.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Lists the nodes that keep copies for a node.",
         syntax: "node-id",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterReplicas),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterReplicas)
     },
     Command {
         name: "replicate",
         arity: 3,
         since: "3.0.0",
         syntax: "node-id",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "reset",
         arity: -2,
         since: "3.0.0",
-        flags: REFUSED.flags | Flag::Noscript as u32,
+        flags: REFUSED.flags | Flag::Noscript as u64,
         syntax: "[HARD | SOFT]",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "ring",
@@ -351,28 +330,27 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows the ring of nodes, and this node's neighbours on it.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterRing),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterRing)
     },
     Command {
         name: "saveconfig",
         arity: 2,
         since: "3.0.0",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "set-config-epoch",
         arity: 3,
         since: "3.0.0",
         syntax: "config-epoch",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "setslot",
         arity: -4,
         since: "3.0.0",
         syntax: "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE>",
-        ..REFUSED
+        ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "shards",
@@ -383,23 +361,21 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of groups",
         summary: "Lists the groups with their slots and members.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterShards),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterShards)
     },
     Command {
         name: "slaves",
         arity: 3,
-        flags: Flag::Admin as u32 | ANYTIME,
+        flags: Flag::Admin as u64 | ANYTIME,
         group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Lists the nodes that keep copies for a node.",
         syntax: "node-id",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterReplicas),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterReplicas)
     },
     Command {
         name: "slot-stats",
@@ -412,8 +388,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         syntax: "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>",
         parent: "cluster",
         tips: &["nondeterministic_output", "request_policy:all_shards"],
-        handler: Handler::Node(NodeCommand::ClusterSlotStats),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterSlotStats)
     },
     Command {
         name: "slots",
@@ -424,18 +399,17 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of slot ranges",
         summary: "Lists the ranges of slots with the nodes that serve them.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterSlots),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterSlots)
     },
     Command {
         name: "status",
         arity: 2,
         // It waits for other nodes, which a transaction must not, and which holds nobody up.
-        flags: Flag::Noscript as u32
-            | Flag::NoMulti as u32
-            | Flag::SkipSlowlog as u32
-            | Flag::Level7 as u32
+        flags: Flag::Noscript as u64
+            | Flag::NoMulti as u64
+            | Flag::SkipSlowlog as u64
+            | Flag::Level7 as u64
             | ANYTIME,
         // It shows what INFO shows.
         categories: Category::Dangerous as u32,
@@ -444,36 +418,33 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of nodes and groups",
         summary: "Describes nodes, groups, prefixes and what needs attention, as JSON.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterStatus),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterStatus)
     },
     Command {
         name: "transactions",
         arity: 2,
-        flags: CHANGES_GROUP | Flag::SkipSlowlog as u32 | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::SkipSlowlog as u64 | Flag::Level7 as u64,
         group: Group::Cluster,
         since: "0.2.0",
         complexity: "O(N) where N is the number of groups and of their transactions",
         summary: "Lists the transactions across groups that are under way or in doubt.",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterTransactions),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterTransactions)
     },
     Command {
         name: "upgrade",
         arity: -2,
-        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::Level7 as u64,
         group: Group::Cluster,
         since: "0.2.0",
         complexity: "O(N) where N is the number of nodes and groups",
         summary: "Shows how far an upgrade is, or finishes it, after which no node can return to the older version.",
         syntax: "[STATUS | FINISH]",
         parent: "cluster",
-        handler: Handler::Node(NodeCommand::ClusterUpgrade),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ClusterUpgrade)
     },
 ];
 
@@ -481,14 +452,13 @@ static ROUTE_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "atomic",
         arity: 3,
-        flags: ANYTIME | Flag::Noscript as u32,
+        flags: ANYTIME | Flag::Noscript as u64,
         group: Group::Cluster,
         since: "0.2.0",
         summary: "Chooses whether this connection's requests for keys of several groups run as transactions, or are split or refused.",
         syntax: "<ON | OFF>",
         parent: "route",
-        handler: Handler::Node(NodeCommand::RouteAtomic),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::RouteAtomic)
     },
     Command {
         name: "explain",
@@ -500,8 +470,7 @@ static ROUTE_SUBCOMMANDS: &[Command] = &[
         summary: "Tells which prefix a key belongs to, who owns it, and how far that is from here.",
         syntax: "key",
         parent: "route",
-        handler: Handler::Node(NodeCommand::RouteExplain),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::RouteExplain)
     },
     Command {
         name: "help",
@@ -511,33 +480,30 @@ static ROUTE_SUBCOMMANDS: &[Command] = &[
         since: SINCE,
         summary: "Lists the subcommands.",
         parent: "route",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "mode",
         arity: 3,
-        flags: ANYTIME | Flag::Noscript as u32,
+        flags: ANYTIME | Flag::Noscript as u64,
         group: Group::Cluster,
         since: SINCE,
         summary: "Chooses whether this connection's requests for other groups are passed on, or answered with where they belong.",
         syntax: "<PROXY | REDIRECT>",
         parent: "route",
-        handler: Handler::Node(NodeCommand::RouteMode),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::RouteMode)
     },
     Command {
         name: "token",
         arity: -2,
-        flags: ANYTIME | Flag::Noscript as u32 | Flag::Level7 as u32,
+        flags: ANYTIME | Flag::Noscript as u64 | Flag::Level7 as u64,
         group: Group::Cluster,
         since: "0.2.0",
         complexity: "O(N) where N is the number of groups",
         summary: "Returns a token of what this connection has seen and written, after adding that of another one.",
         syntax: "[token]",
         parent: "route",
-        handler: Handler::Node(NodeCommand::RouteToken),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::RouteToken)
     },
 ];
 
@@ -553,8 +519,7 @@ const fn change(name: &'static str, summary: &'static str, what: NodeCommand) ->
         summary,
         syntax: "group node-id",
         parent: "group",
-        handler: Handler::Node(what),
-        ..DEFAULT
+        ..DEFAULT.node(what)
     }
 }
 
@@ -574,21 +539,19 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         summary: "Creates a group of these nodes or by a rule, which can be given prefixes then.",
         syntax: "group <NODES node-id [node-id ...] | REGIONS region:count [region:count ...] [LEADER region [region ...]]>",
         parent: "group",
-        handler: Handler::Node(NodeCommand::GroupCreate),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::GroupCreate)
     },
     Command {
         name: "drop",
         arity: -3,
-        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::Level7 as u64,
         group: Group::Cluster,
         since: SINCE,
         complexity: "O(N) where N is the number of groups and prefixes",
         summary: "Drops a group that has no prefixes.",
         syntax: "group [EVACUATE]",
         parent: "group",
-        handler: Handler::Node(NodeCommand::GroupDrop),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::GroupDrop)
     },
     Command {
         name: "help",
@@ -598,8 +561,7 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         since: SINCE,
         summary: "Lists the subcommands.",
         parent: "group",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "info",
@@ -611,9 +573,8 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         summary: "Reports on a group as this node or a member sees it, and on each of its members.",
         syntax: "[group]",
         parent: "group",
-        handler: Handler::Node(NodeCommand::GroupInfo),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::GroupInfo)
     },
     Command {
         name: "list",
@@ -624,9 +585,8 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of groups",
         summary: "Lists all groups with their leaders, members, regions and rules.",
         parent: "group",
-        handler: Handler::Node(NodeCommand::GroupList),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::GroupList)
     },
     Command {
         name: "recover",
@@ -638,8 +598,7 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         summary: "Goes on with this node as the only member if most are lost for good; without FORCE, tells what is lost.",
         syntax: "group [FORCE]",
         parent: "group",
-        handler: Handler::Node(NodeCommand::GroupRecover),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::GroupRecover)
     },
     change(
         "remove",
@@ -657,7 +616,7 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         arity: -4,
-        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::Level7 as u64,
         since: SINCE_PLANNER,
         complexity: "O(1)",
         syntax: "group <REGIONS region:count [region:count ...] [LEADER region [region ...]] | MANUAL>",

@@ -7,33 +7,41 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bytes::Bytes;
 
+use super::flags::KEEPS_KEYS;
 use super::parse;
 use super::placement::row;
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, WriteContext};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, DEFAULT, Flag, Outcome, WriteContext};
 
 pub(super) static COMMANDS: &[Command] = &[
     // base users -> the new version, or the present table if it is newer than the base.
     Command {
         name: "_setusers",
         arity: 3,
-        flags: Flag::Internal as u32 | Flag::Write as u32 | Flag::Level6 as u32,
-        handler: Handler::Write(|ctx, args, out| compare_and_set(ctx.users, ctx.now_ms, args, out)),
-        ..DEFAULT
+        flags: Flag::Internal as u64 | Flag::Write as u64 | Flag::Level6 as u64 | KEEPS_KEYS,
+        ..DEFAULT.write(
+            Change::Any,
+            Returns::Short,
+            Pages::None,
+            |ctx, args, out| compare_and_set(ctx.users, ctx.now_ms, args, out),
+        )
     },
     // The same for settings.
     Command {
         name: "_setconfig",
         arity: 3,
-        flags: Flag::Internal as u32 | Flag::Write as u32 | Flag::Level7 as u32,
-        handler: Handler::Write(|ctx, args, out| {
-            compare_and_set(ctx.settings, ctx.now_ms, args, out)
-        }),
-        ..DEFAULT
+        flags: Flag::Internal as u64 | Flag::Write as u64 | Flag::Level7 as u64 | KEEPS_KEYS,
+        ..DEFAULT.write(
+            Change::Any,
+            Returns::Short,
+            Pages::None,
+            |ctx, args, out| compare_and_set(ctx.settings, ctx.now_ms, args, out),
+        )
     },
     // The same for policies.
-    row("_setpolicies", 3, set_policies),
+    row("_setpolicies", 3, Change::Any, 0, set_policies),
     // version policies -> OK. Any group takes them, unless it has newer ones.
-    row("_copypolicies", 3, copy_policies),
+    row("_copypolicies", 3, Change::Removes, 0, copy_policies),
 ];
 
 fn set_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -1,11 +1,18 @@
 //! [`Command`]: a row of the command table.
+//!
+//! *Invariant: code outside a command's module knows the command only by its row.* A row can only be
+//! made by [`Family::read`], [`Family::write`] and their kin, which demand what has no safe default.
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::Entry;
 
+use super::effects::EffectRule;
+use super::events::Event;
 use super::key_uses::KeyUses;
-use super::{Keys, NodeCommand, Outcome, ReadContext, WriteContext};
+use super::{
+    Change, Flag, Keys, NodeCommand, Outcome, Pages, ReadContext, Returns, Split, WriteContext,
+};
 
 /// Runs a read-only command.
 pub type ReadHandler = fn(&ReadContext<'_>, Args<'_>, &mut Encoder<'_>) -> Outcome;
@@ -26,43 +33,6 @@ pub enum Handler {
     Node(NodeCommand),
     /// Only has subcommands.
     Container,
-}
-
-/// Properties of a command, named in `COMMAND INFO` as in Redis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u32)]
-pub enum Flag {
-    Write = 1 << 0,
-    Readonly = 1 << 1,
-    Denyoom = 1 << 2,
-    Admin = 1 << 3,
-    Noscript = 1 << 4,
-    Loading = 1 << 5,
-    Stale = 1 << 6,
-    SkipMonitor = 1 << 7,
-    SkipSlowlog = 1 << 8,
-    Fast = 1 << 9,
-    NoAuth = 1 << 10,
-    MayReplicate = 1 << 11,
-    NoMulti = 1 << 12,
-    AllowBusy = 1 << 13,
-    Blocking = 1 << 14,
-    Pubsub = 1 << 15,
-    Movablekeys = 1 << 16,
-    NoAsyncLoading = 1 << 17,
-    NoMandatoryKeys = 1 << 18,
-    /// Does not occur in log entries below level 6,
-    /// because earlier builds do not know it. A group with such members refuses it, and scripts do
-    /// not find it.
-    Level6 = 1 << 30,
-    /// The same for level 7.
-    Level7 = 1 << 29,
-    /// The same for level 8.
-    Level8 = 1 << 28,
-    /// The same for level 9.
-    Level9 = 1 << 27,
-    /// Only occurs in logs: nodes submit it by themselves, and for clients it does not exist.
-    Internal = 1 << 31,
 }
 
 /// ACL categories that do not follow from the flags.
@@ -215,13 +185,13 @@ impl Noop {
 }
 
 /// One row of the command table, or of a container's table of subcommands.
-pub struct Command {
+pub struct Command<H = Handler> {
     /// Lower-case name; for a subcommand its own part only.
     pub name: &'static str,
     /// Number of arguments.
     pub arity: Arity,
     /// Bitwise or of [`Flag`]s.
-    pub flags: u32,
+    pub flags: u64,
     /// Bitwise or of [`Category`]s.
     pub categories: u32,
     /// Positions of the keys.
@@ -242,12 +212,26 @@ pub struct Command {
     pub tips: &'static [&'static str],
     /// Use of its keys, if it does not follow from the flags.
     pub key_uses: KeyUses,
+    /// Use of the keys of a request, if it depends on the options.
+    pub actual_key_uses: Option<fn(Args<'_>) -> KeyUses>,
     /// Subcommands of a container.
     pub subcommands: &'static [Command],
     /// Name of the container for a subcommand, otherwise empty.
     pub parent: &'static str,
     /// Function that runs the command.
-    pub handler: Handler,
+    pub handler: H,
+    /// What it does to space and to clients that wait.
+    pub change: Change,
+    /// How long its reply can be.
+    pub returns: Returns,
+    /// What it reads of a value that is on disk.
+    pub(crate) pages: Pages,
+    /// How it is divided among the groups of its keys. Required if it can have several.
+    pub split: Split,
+    /// What Redis replicas get for it, unless it is [`Flag::Repeatable`].
+    pub(crate) effects: EffectRule,
+    /// The name of its keyspace event.
+    pub(crate) event: Event,
     /// Treatment if several groups are concerned.
     pub fan_out: FanOut,
     /// Position of the time-out, if it waits for its keys.
@@ -267,8 +251,91 @@ impl Command {
     }
 }
 
+/// The columns that some rows have in common.
+pub(crate) type Family = Command<()>;
+
+impl Family {
+    /// Returns the row of a command that only reads.
+    pub(crate) const fn read(
+        self,
+        returns: Returns,
+        pages: Pages,
+        handler: ReadHandler,
+    ) -> Command {
+        self.row(Change::None, returns, pages, Handler::Read(handler))
+    }
+
+    /// Returns the row of a command that goes through the log.
+    pub(crate) const fn write(
+        self,
+        change: Change,
+        returns: Returns,
+        pages: Pages,
+        handler: WriteHandler,
+    ) -> Command {
+        self.row(change, returns, pages, Handler::Write(handler))
+    }
+
+    /// Returns the row of a command about the connection or the node.
+    pub(crate) const fn node(self, which: NodeCommand) -> Command {
+        self.row(
+            Change::None,
+            Returns::Part,
+            Pages::Unread,
+            Handler::Node(which),
+        )
+    }
+
+    /// Returns the row of a command that only has subcommands.
+    pub(crate) const fn container(mut self, subcommands: &'static [Command]) -> Command {
+        self.subcommands = subcommands;
+        self.row(
+            Change::None,
+            Returns::Short,
+            Pages::Unread,
+            Handler::Container,
+        )
+    }
+
+    const fn row(
+        self,
+        change: Change,
+        returns: Returns,
+        pages: Pages,
+        handler: Handler,
+    ) -> Command {
+        Command {
+            handler,
+            change,
+            returns,
+            pages,
+            name: self.name,
+            arity: self.arity,
+            flags: self.flags,
+            categories: self.categories,
+            keys: self.keys,
+            group: self.group,
+            since: self.since,
+            complexity: self.complexity,
+            summary: self.summary,
+            syntax: self.syntax,
+            tips: self.tips,
+            key_uses: self.key_uses,
+            actual_key_uses: self.actual_key_uses,
+            subcommands: self.subcommands,
+            parent: self.parent,
+            split: self.split,
+            effects: self.effects,
+            event: self.event,
+            fan_out: self.fan_out,
+            timeout: self.timeout,
+            noop: self.noop,
+        }
+    }
+}
+
 /// Default values for struct update syntax.
-pub const DEFAULT: Command = Command {
+pub(crate) const DEFAULT: Family = Family {
     name: "",
     arity: 1,
     flags: 0,
@@ -283,7 +350,14 @@ pub const DEFAULT: Command = Command {
     key_uses: &[],
     subcommands: &[],
     parent: "",
-    handler: Handler::Container,
+    actual_key_uses: None,
+    handler: (),
+    change: Change::Any,
+    returns: Returns::Whole,
+    pages: Pages::All,
+    split: Split::OneKey,
+    effects: EffectRule::Values,
+    event: Event::Own,
     fan_out: FanOut::Refused,
     timeout: Timeout::Never,
     noop: None,
@@ -307,7 +381,7 @@ impl Command {
     /// Whether the command has this property.
     #[must_use]
     pub fn has(&self, flag: Flag) -> bool {
-        self.flags & flag as u32 != 0
+        self.flags & flag as u64 != 0
     }
 
     /// The lowest level whose log entries may contain the command.
@@ -320,6 +394,12 @@ impl Command {
             () if self.has(Flag::Level6) => Feature::LEVEL_6_COMMANDS.level(),
             () => Level::FIRST,
         }
+    }
+
+    /// Whether the command is logged even below the disk's reserve, so that a full disk can be emptied.
+    #[must_use]
+    pub fn only_removes(&self) -> bool {
+        matches!(self.change, Change::Shrinks | Change::Removes)
     }
 
     /// Whether the command may need more memory. The writes of a script are not known before it

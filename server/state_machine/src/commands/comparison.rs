@@ -7,13 +7,14 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::flags::{FAST, LEVEL_6, READONLY, WRITE};
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, ReadContext,
-    StringRef, WriteContext, key_uses,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, ReadContext, StringRef,
+    WriteContext, key_uses,
 };
+use super::{Change, Family, Pages, Returns};
 
 const DIGEST_DIGITS: usize = 16;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::String as u32,
     keys: Keys::FIRST,
     group: Group::String,
@@ -29,9 +30,9 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: WRITE | FAST | LEVEL_6,
         summary: "Removes a key, depending on its string or its digest if asked for.",
         syntax: "key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]",
-        handler: Handler::Write(delex),
         key_uses: &[key_uses::TRIM],
-        ..ROW
+        actual_key_uses: Some(key_uses::of_delex),
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, delex)
     },
     Command {
         name: "digest",
@@ -39,8 +40,7 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST | LEVEL_6,
         summary: "Replies with the XXH3 hash of the string at a key.",
         syntax: "key",
-        handler: Handler::Read(digest),
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, digest)
     },
 ];
 

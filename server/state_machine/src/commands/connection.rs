@@ -4,7 +4,7 @@
 //! This module only has the rows; the `node` module has the connections and runs these commands.
 
 use super::flags::{ANYTIME, FAST, UNSCRIPTED};
-use super::{Category, Command, DEFAULT, Flag, Group, Handler, NodeCommand};
+use super::{Category, Command, DEFAULT, Flag, Group, NodeCommand};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -15,9 +15,8 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         summary: "Answers, to show that the server is there.",
         syntax: "[message]",
-        handler: Handler::Node(NodeCommand::Ping),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Ping)
     },
     Command {
         name: "echo",
@@ -27,32 +26,29 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         summary: "Sends the message back.",
         syntax: "message",
-        handler: Handler::Node(NodeCommand::Echo),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Echo)
     },
     Command {
         name: "hello",
         arity: -1,
-        flags: FAST | Flag::NoAuth as u32 | Flag::AllowBusy as u32 | UNSCRIPTED,
+        flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Connection as u32,
         group: Group::Connection,
         since: "6.0.0",
         summary: "Chooses the protocol version, and may authenticate and name the connection.",
         syntax: "[protover [AUTH username password] [SETNAME clientname]]",
-        handler: Handler::Node(NodeCommand::Hello),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Hello)
     },
     Command {
         name: "auth",
         arity: -2,
-        flags: FAST | Flag::NoAuth as u32 | Flag::AllowBusy as u32 | UNSCRIPTED,
+        flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Connection as u32,
         group: Group::Connection,
         complexity: "O(N) where N is the number of the user's passwords",
         summary: "Authenticates the connection.",
         syntax: "[username] password",
-        handler: Handler::Node(NodeCommand::Auth),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Auth)
     },
     Command {
         name: "select",
@@ -62,28 +58,25 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Connection,
         summary: "Chooses the database of the connection.",
         syntax: "index",
-        handler: Handler::Node(NodeCommand::Select),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Select)
     },
     Command {
         name: "quit",
         arity: -1,
-        flags: FAST | Flag::NoAuth as u32 | Flag::AllowBusy as u32 | UNSCRIPTED,
+        flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Connection as u32,
         group: Group::Connection,
         summary: "Closes the connection.",
-        handler: Handler::Node(NodeCommand::Quit),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Quit)
     },
     Command {
         name: "reset",
-        flags: FAST | Flag::NoAuth as u32 | Flag::AllowBusy as u32 | UNSCRIPTED,
+        flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Connection as u32,
         group: Group::Connection,
         since: "6.2.0",
         summary: "Brings the connection back to the state in which it began.",
-        handler: Handler::Node(NodeCommand::Reset),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Reset)
     },
     Command {
         name: "readonly",
@@ -94,8 +87,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "3.0.0",
         summary: "Lets reads show what a copy in this region has, which may be behind the leader.",
         syntax: "[MAXAGE milliseconds]",
-        handler: Handler::Node(NodeCommand::Readonly),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Readonly)
     },
     Command {
         name: "readwrite",
@@ -104,8 +96,7 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Cluster,
         since: "3.0.0",
         summary: "Takes READONLY back: reads show the latest state.",
-        handler: Handler::Node(NodeCommand::Readwrite),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Readwrite)
     },
     Command {
         name: "asking",
@@ -114,7 +105,6 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Cluster,
         since: "3.0.0",
         summary: "Announces that the next command follows a redirect.",
-        handler: Handler::Node(NodeCommand::Asking),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Asking)
     },
 ];

@@ -5,7 +5,8 @@
 
 use super::flags::{ADMIN, ANYTIME, READONLY};
 use super::memory_usage::memory_usage;
-use super::{Command, DEFAULT, Flag, Group, Handler, Keys, NodeCommand};
+use super::{Command, DEFAULT, Flag, Group, Keys, NodeCommand};
+use super::{Pages, Returns};
 use crate::commands::key_uses;
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -16,8 +17,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "4.0.0",
         complexity: "Depends on subcommand.",
         summary: "Reports on memory.",
-        subcommands: MEMORY_SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(MEMORY_SUBCOMMANDS)
     },
     Command {
         name: "slowlog",
@@ -26,8 +26,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.2.12",
         complexity: "Depends on subcommand.",
         summary: "Looks after the log of slow commands.",
-        subcommands: SLOWLOG_SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(SLOWLOG_SUBCOMMANDS)
     },
     Command {
         name: "latency",
@@ -36,8 +35,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.8.13",
         complexity: "Depends on subcommand.",
         summary: "Reports on delays.",
-        subcommands: LATENCY_SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(LATENCY_SUBCOMMANDS)
     },
     Command {
         name: "hotkeys",
@@ -46,8 +44,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "8.6.0",
         complexity: "Depends on subcommand.",
         summary: "Finds the keys that take most time and traffic.",
-        subcommands: HOTKEYS_SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(HOTKEYS_SUBCOMMANDS)
     },
 ];
 
@@ -59,13 +56,12 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         since: "4.0.0",
         summary: "Says whether the memory figures look sound.",
         parent: "memory",
-        handler: Handler::Node(NodeCommand::MemoryDoctor),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::MemoryDoctor)
     },
     Command {
         name: "help",
@@ -75,8 +71,7 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         since: "4.0.0",
         summary: "Lists the subcommands.",
         parent: "memory",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "malloc-stats",
@@ -85,13 +80,12 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         since: "4.0.0",
         summary: "Shows the allocator's own figures.",
         parent: "memory",
-        handler: Handler::Node(NodeCommand::MemoryMallocStats),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::MemoryMallocStats)
     },
     Command {
         name: "purge",
@@ -101,9 +95,8 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         complexity: "Depends on the allocator",
         summary: "Asks the allocator to give memory back.",
         parent: "memory",
-        handler: Handler::Node(NodeCommand::MemoryPurge),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::MemoryPurge)
     },
     Command {
         name: "stats",
@@ -112,18 +105,17 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         since: "4.0.0",
         summary: "Lists memory figures.",
         parent: "memory",
-        handler: Handler::Node(NodeCommand::MemoryStats),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::MemoryStats)
     },
     Command {
         name: "usage",
         arity: -3,
-        flags: READONLY,
+        flags: READONLY | Flag::Estimated as u64,
         keys: Keys::Range {
             first: 2,
             last: 2,
@@ -134,9 +126,8 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         summary: "Estimates the bytes that a key and its value take.",
         syntax: "key [SAMPLES count]",
         parent: "memory",
-        handler: Handler::Read(memory_usage),
         key_uses: &[key_uses::INSPECT],
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Short, Pages::None, memory_usage)
     },
 ];
 
@@ -144,16 +135,15 @@ static SLOWLOG_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "get",
         arity: -2,
-        flags: Flag::Admin as u32 | ANYTIME,
+        flags: Flag::Admin as u64 | ANYTIME,
         group: Group::Server,
         since: "2.2.12",
         complexity: "O(N) where N is the number of entries shown",
         summary: "Shows the log's latest entries.",
         syntax: "[count]",
         parent: "slowlog",
-        handler: Handler::Node(NodeCommand::SlowlogGet),
         tips: &["request_policy:all_nodes", "nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::SlowlogGet)
     },
     Command {
         name: "help",
@@ -163,37 +153,34 @@ static SLOWLOG_SUBCOMMANDS: &[Command] = &[
         since: "6.2.0",
         summary: "Lists the subcommands.",
         parent: "slowlog",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "len",
         arity: 2,
-        flags: Flag::Admin as u32 | ANYTIME,
+        flags: Flag::Admin as u64 | ANYTIME,
         group: Group::Server,
         since: "2.2.12",
         summary: "Counts the log's entries.",
         parent: "slowlog",
-        handler: Handler::Node(NodeCommand::SlowlogLen),
         tips: &[
             "request_policy:all_nodes",
             "response_policy:agg_sum",
             "nondeterministic_output",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::SlowlogLen)
     },
     Command {
         name: "reset",
         arity: 2,
-        flags: Flag::Admin as u32 | ANYTIME,
+        flags: Flag::Admin as u64 | ANYTIME,
         group: Group::Server,
         since: "2.2.12",
         complexity: "O(N) where N is the number of entries",
         summary: "Empties the log.",
         parent: "slowlog",
-        handler: Handler::Node(NodeCommand::SlowlogReset),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::SlowlogReset)
     },
 ];
 
@@ -201,19 +188,18 @@ static HOTKEYS_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "get",
         arity: 2,
-        flags: Flag::Admin as u32 | Flag::Noscript as u32,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64,
         group: Group::Server,
         since: "8.6.0",
         summary: "Shows the hottest keys, and the totals.",
         complexity: "O(K) where K is the number of keys shown",
         parent: "hotkeys",
-        handler: Handler::Node(NodeCommand::HotkeysGet),
         tips: &[
             "nondeterministic_output",
             "request_policy:special",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::HotkeysGet)
     },
     Command {
         name: "help",
@@ -223,46 +209,42 @@ static HOTKEYS_SUBCOMMANDS: &[Command] = &[
         since: "8.6.1",
         summary: "Lists the subcommands.",
         parent: "hotkeys",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "reset",
         arity: 2,
-        flags: Flag::Admin as u32 | Flag::Noscript as u32,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64,
         group: Group::Server,
         since: "8.6.0",
         summary: "Drops the counts, after they were stopped.",
         parent: "hotkeys",
-        handler: Handler::Node(NodeCommand::HotkeysReset),
         tips: &["request_policy:special"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::HotkeysReset)
     },
     Command {
         name: "start",
         arity: -2,
-        flags: Flag::Admin as u32 | Flag::Noscript as u32,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64,
         group: Group::Server,
         since: "8.6.0",
         summary: "Begins to count time and bytes by key.",
         syntax: "<METRICS count [CPU] [NET]> [COUNT k] [DURATION seconds] [SAMPLE ratio] \
                  [SLOTS count slot [slot ...]]",
         parent: "hotkeys",
-        handler: Handler::Node(NodeCommand::HotkeysStart),
         tips: &["request_policy:special"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::HotkeysStart)
     },
     Command {
         name: "stop",
         arity: 2,
-        flags: Flag::Admin as u32 | Flag::Noscript as u32,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64,
         group: Group::Server,
         since: "8.6.0",
         summary: "Ends the counting, and keeps the counts.",
         parent: "hotkeys",
-        handler: Handler::Node(NodeCommand::HotkeysStop),
         tips: &["request_policy:special"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::HotkeysStop)
     },
 ];
 
@@ -275,13 +257,12 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         since: "2.8.13",
         summary: "Says what the recorded delays may mean.",
         parent: "latency",
-        handler: Handler::Node(NodeCommand::LatencyDoctor),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::LatencyDoctor)
     },
     Command {
         name: "graph",
@@ -292,13 +273,12 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         summary: "Draws an event's delays.",
         syntax: "event",
         parent: "latency",
-        handler: Handler::Node(NodeCommand::LatencyGraph),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::LatencyGraph)
     },
     Command {
         name: "help",
@@ -308,8 +288,7 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         since: "2.8.13",
         summary: "Lists the subcommands.",
         parent: "latency",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "histogram",
@@ -321,13 +300,12 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         summary: "Shows how commands' durations are distributed.",
         syntax: "[command [command ...]]",
         parent: "latency",
-        handler: Handler::Node(NodeCommand::LatencyHistogram),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::LatencyHistogram)
     },
     Command {
         name: "history",
@@ -338,13 +316,12 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         summary: "Lists the delays of an event.",
         syntax: "event",
         parent: "latency",
-        handler: Handler::Node(NodeCommand::LatencyHistory),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::LatencyHistory)
     },
     Command {
         name: "latest",
@@ -354,13 +331,12 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         since: "2.8.13",
         summary: "Shows the latest delay of each event.",
         parent: "latency",
-        handler: Handler::Node(NodeCommand::LatencyLatest),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::LatencyLatest)
     },
     Command {
         name: "reset",
@@ -371,8 +347,7 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         summary: "Forgets the delays of the named events, or all.",
         syntax: "[event [event ...]]",
         parent: "latency",
-        handler: Handler::Node(NodeCommand::LatencyReset),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::LatencyReset)
     },
 ];

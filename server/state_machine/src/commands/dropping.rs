@@ -5,11 +5,13 @@ use bailiwick_ids::GroupId;
 use bailiwick_keyspace::codec::put_varint;
 
 use super::authority::number;
+use super::flags::KEEPS_KEYS;
 use super::flags::{INTERNAL, READONLY, WRITE};
-use super::{Command, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
+use super::{Change, Pages, Returns};
+use super::{Command, DEFAULT, Flag, Outcome, ReadContext, WriteContext};
 
-const READS: u32 = INTERNAL | READONLY | Flag::Level7 as u32;
-const WRITES: u32 = INTERNAL | WRITE | Flag::Level7 as u32;
+const READS: u64 = INTERNAL | READONLY | Flag::Level7 as u64;
+const WRITES: u64 = INTERNAL | WRITE | Flag::Level7 as u64;
 
 pub(super) static COMMANDS: &[Command] = &[
     // name -> from the root group, as LEB128: the last group that had this name, the stamp of its
@@ -18,32 +20,28 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "_groupstate",
         arity: 2,
         flags: READS,
-        handler: Handler::Read(group_state),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, group_state)
     },
     // group... -> a `GroupUse` of one of them, or null. The first is the one to be dropped.
     Command {
         name: "_uses",
         arity: -2,
         flags: READS,
-        handler: Handler::Read(uses),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, uses)
     },
     // group stamp -> 1 if this is the root group and has dropped that one; otherwise 0.
     Command {
         name: "_cordon",
         arity: 3,
-        flags: WRITES,
-        handler: Handler::Write(cordon),
-        ..DEFAULT
+        flags: WRITES | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, cordon)
     },
     // group stamp last-group -> OK, from the root group.
     Command {
         name: "_dropgroup",
         arity: 4,
-        flags: WRITES,
-        handler: Handler::Write(drop_group),
-        ..DEFAULT
+        flags: WRITES | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, drop_group)
     },
 ];
 

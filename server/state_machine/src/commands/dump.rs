@@ -11,11 +11,14 @@ use bailiwick_keyspace::{
     Entry, Expiry, Layout, NewValue, Object, Sketch, Stamp, Thresholds, TimeShift,
 };
 
+use super::Event;
+use super::flags::CLAIMS;
 use super::flags::{DENYOOM, READONLY, WRITE};
 use super::{
-    Category, Command, CommandError, Counters, DEFAULT, Handler, Keys, Outcome, ReadContext,
-    WriteContext, is_option, parse,
+    Category, Command, CommandError, Counters, DEFAULT, Keys, Outcome, ReadContext, WriteContext,
+    is_option, parse,
 };
+use super::{Change, Pages, Returns};
 use crate::commands::key_uses;
 
 const BUSY_KEY: CommandError = CommandError::text("BUSYKEY Target key name already exists.");
@@ -37,24 +40,23 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the size of the value",
         summary: "Replies with a value in the form in which RESTORE takes it.",
         syntax: "key",
-        handler: Handler::Read(dump),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Whole, Pages::All, dump)
     },
     Command {
         name: "restore",
         arity: -4,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS,
         categories: KEYSPACE | Category::Dangerous as u32,
         keys: Keys::FIRST,
         since: "2.6.0",
         complexity: "O(N) where N is the size of the value; O(N*log(N)) for a sorted set",
         summary: "Creates a key from a value in the form in which DUMP gives it.",
         syntax: "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
-        handler: Handler::Write(restore),
         key_uses: &[key_uses::OVERWRITE],
-        ..DEFAULT
+        event: Event::Replaces("restore"),
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::Unread, restore)
     },
 ];
 

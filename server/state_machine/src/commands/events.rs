@@ -1,17 +1,37 @@
 //! Redis's names for events on keys.
 //!
-//! Most events have the name of their command. This module has the exceptions, and the order in
-//! which Redis reports several events of one command if it differs from that of the changes.
+//! Most events have the name of their command; a row names an [`Event`] otherwise. This module also
+//! has the order in which Redis reports several events of one command.
 
 use std::borrow::Cow;
 
 use bailiwick_frame::Args;
+use bailiwick_keyspace::list::End;
 
 use super::key_change::{ChangeKind, KeyChange, KeyChanges, class};
-use super::{Category, Command, is_option};
+use super::pop::Pop;
+use super::{Category, Command, Group};
 
 /// Added to the class of an event that is reported after the `expire` of its change, as by MSETEX.
 pub(super) const AFTER_EXPIRY: u32 = 1 << 30;
+
+/// How the events of a command are named.
+#[derive(Clone, Copy)]
+pub(crate) enum Event {
+    /// Like the command; for a pop, like the simple pop from that end.
+    Own,
+    As(&'static str),
+    /// By the request, and by whether the key is its first.
+    By(fn(Args<'_>, bool) -> &'static str),
+    /// `set`, followed by `expire` if the value has an expiry.
+    SetWithExpiry,
+    /// It stores a whole value here, but changes the old one in Redis.
+    InPlace(&'static str),
+    /// It removes an existing value first.
+    Replaces(&'static str),
+    /// The events of the old and of the new key.
+    Renames(&'static str, &'static str),
+}
 
 /// Sets the event names of a command, whose changes begin at number `from`. Existing names are
 /// kept.
@@ -41,26 +61,26 @@ pub fn of(change: &KeyChange) -> impl Iterator<Item = (u32, &str)> {
 }
 
 fn name_all(command: &Command, args: Args<'_>, list: &mut Vec<KeyChange>, from: usize) {
-    let full_name = command.full_name();
-    let name = &*full_name;
-    for change in &mut list[from..] {
-        if change.event.is_none() {
-            change.event = Some(event_of(command, name, args, change));
-            adjust(name, &mut change.what);
+    let pop = Pop::of(command, args);
+    for change in list[from..].iter_mut().filter(|it| it.event.is_none()) {
+        change.event = Some(event_of(command, pop, args, change));
+        if let ChangeKind::Changed { is_new, expires } = &mut change.what {
+            *expires &= matches!(command.event, Event::SetWithExpiry);
+            *is_new |= matches!(command.event, Event::Replaces(_));
         }
     }
-    match name {
-        "lmove" | "rpoplpush" | "blmove" | "brpoplpush" => reorder_move(name, args, list, from),
-        "rename" | "renamenx" | "move" => {
+    if let Some(to) = pop.and_then(|it| it.to) {
+        reorder_move(push_name(to), args, list, from);
+    }
+    match command.event {
+        Event::Renames(..) => {
             announce_target(list, from);
             report_overwrite_last(list, from);
         }
-        "copy" | "restore" => report_overwrite_last(list, from),
-        // These store a whole value here, but change the old one in Redis.
-        "incr" | "decr" | "incrby" | "decrby" | "incrbyfloat" | "increx" => {
-            list.extract_if(from.., |it| is_overwrite(it))
-                .for_each(drop);
-        }
+        Event::Replaces(_) => report_overwrite_last(list, from),
+        Event::InPlace(_) => list
+            .extract_if(from.., |it| is_overwrite(it))
+            .for_each(drop),
         _ => {}
     }
 }
@@ -76,97 +96,46 @@ fn report_overwrite_last(list: &mut [KeyChange], from: usize) {
     list[from..].sort_by_key(is_overwrite);
 }
 
+/// Returns the class and the name of a change that was not named when it was recorded.
 fn event_of(
     command: &Command,
-    name: &str,
+    pop: Option<Pop>,
     args: Args<'_>,
     change: &KeyChange,
 ) -> (u32, Cow<'static, str>) {
-    let known = |class, name| (class, Cow::Borrowed(name));
-    match change.what {
-        ChangeKind::Left if name == "move" => known(class::GENERIC, "move_from"),
-        ChangeKind::Left => known(class::GENERIC, "rename_from"),
-        // All others were named when they were recorded.
-        _ => {
-            let (class, own) = changed(command, name, args, change);
-            match own {
-                Some(own) => known(class, own),
-                None => (class, Cow::Owned(name.replace('|', "-"))),
-            }
+    let is_source = args.get(1) == Some(&*change.key);
+    let name = match (command.event, pop) {
+        (Event::Renames(from, _), _) if change.what == ChangeKind::Left => from,
+        _ if change.what == ChangeKind::Left => return (class::GENERIC, "rename_from".into()),
+        (
+            Event::As(name)
+            | Event::InPlace(name)
+            | Event::Replaces(name)
+            | Event::Renames(_, name),
+            _,
+        ) => name,
+        (Event::By(name), _) => name(args, is_source),
+        (Event::SetWithExpiry, _) => "set",
+        (Event::Own, Some(Pop { to: Some(to), .. })) if !is_source => push_name(to),
+        (Event::Own, Some(pop)) => match (pop.of, pop.from) {
+            (Group::List, End::Front) => "lpop",
+            (Group::List, End::Back) => "rpop",
+            (Group::SortedSet, End::Front) => "zpopmin",
+            (Group::SortedSet, End::Back) => "zpopmax",
+            _ => "spop",
+        },
+        (Event::Own, None) => {
+            return (
+                class_of(command),
+                command.full_name().replace('|', "-").into(),
+            );
         }
-    }
-}
-
-/// Returns the class of a change, and its name unless it is that of the command.
-fn changed(
-    command: &Command,
-    name: &str,
-    args: Args<'_>,
-    change: &KeyChange,
-) -> (u32, Option<&'static str>) {
-    // The direction follows the keys, which may have any name.
-    let last = |option| (1..args.len()).rfind(|index| is_option(args, *index, option));
-    let is_source = || args.get(1) == Some(&*change.key);
-    let own = match name {
-        "setnx" | "setex" | "psetex" | "getset" | "mset" | "msetnx" | "msetex" | "bitop" => {
-            Some("set")
-        }
-        "incr" | "decr" | "decrby" => Some("incrby"),
-        "bitfield" => Some("setbit"),
-        "pfmerge" => Some("pfadd"),
-        "lpushx" => Some("lpush"),
-        "rpushx" => Some("rpush"),
-        "blpop" => Some("lpop"),
-        "brpop" => Some("rpop"),
-        "lmpop" | "blmpop" if last("left") > last("right") => Some("lpop"),
-        "lmpop" | "blmpop" => Some("rpop"),
-        "rpoplpush" | "brpoplpush" if is_source() => Some("rpop"),
-        "rpoplpush" | "brpoplpush" => Some("lpush"),
-        "lmove" | "blmove" => Some(moved(args, is_source())),
-        "smove" if is_source() => Some("srem"),
-        "smove" => Some("sadd"),
-        "hmset" | "hsetnx" | "hsetex" => Some("hset"),
-        "zadd" if incremented(args) => Some("zincr"),
-        "zincrby" => Some("zincr"),
-        "xdelex" | "xackdel" => Some("xdel"),
-        "geoadd" => Some("zadd"),
-        "zmpop" | "bzmpop" if last("min") > last("max") => Some("zpopmin"),
-        "zmpop" | "bzmpop" => Some("zpopmax"),
-        "bzpopmin" => Some("zpopmin"),
-        "bzpopmax" => Some("zpopmax"),
-        "georadius" | "georadiusbymember" => Some("georadiusstore"),
-        "rename" | "renamenx" => Some("rename_to"),
-        "move" => Some("move_to"),
-        "copy" => Some("copy_to"),
-        "json.forget" => Some("json.del"),
-        "sort" => Some("sortstore"),
-        _ => None,
     };
-    let class = match name {
-        "sort" => class::LIST,
-        _ => class_of(command),
-    };
-    (class, own)
+    (class_of(command), name.into())
 }
 
-/// Returns the event name for the end of a list that LMOVE takes from or adds to.
-fn moved(args: Args<'_>, is_source: bool) -> &'static str {
-    let is_left = is_option(args, if is_source { 3 } else { 4 }, "left");
-    match (is_source, is_left) {
-        (true, true) => "lpop",
-        (true, false) => "rpop",
-        (false, true) => "lpush",
-        (false, false) => "rpush",
-    }
-}
-
-/// Whether ZADD has the option INCR, which precedes the first score.
-fn incremented(args: Args<'_>) -> bool {
-    let options = ["nx", "xx", "gt", "lt", "ch", "incr"];
-    let is_any = |index: &usize| options.iter().any(|option| is_option(args, *index, option));
-    (2..args.len())
-        .take_while(is_any)
-        .any(|index| is_option(args, index, "incr"))
+fn push_name(to: End) -> &'static str {
+    if to == End::Front { "lpush" } else { "rpush" }
 }
 
 fn class_of(command: &Command) -> u32 {
@@ -192,18 +161,8 @@ fn class_of(command: &Command) -> u32 {
     found.map_or(class::GENERIC, |(_, class)| *class)
 }
 
-/// Selects the side effects of a change that Redis reports.
-fn adjust(name: &str, what: &mut ChangeKind) {
-    if let ChangeKind::Changed { is_new, expires } = what {
-        // Only these set a value and an expiry in two steps.
-        *expires &= matches!(name, "set" | "setex" | "psetex" | "msetex");
-        // These remove an existing value first.
-        *is_new |= matches!(name, "copy" | "restore");
-    }
-}
-
 /// Redis reports that an element was added before it reports that it was removed.
-fn reorder_move(name: &str, args: Args<'_>, list: &mut Vec<KeyChange>, from: usize) {
+fn reorder_move(pushed: &'static str, args: Args<'_>, list: &mut Vec<KeyChange>, from: usize) {
     if args.get(1) == args.get(2) {
         let rotates = |change: &KeyChange| matches!(change.what, ChangeKind::Changed { .. });
         let Some(at) = list[from..].iter().position(rotates) else {
@@ -211,10 +170,6 @@ fn reorder_move(name: &str, args: Args<'_>, list: &mut Vec<KeyChange>, from: usi
         };
         let mut arrival = list[from + at].clone();
         arrival.what = ChangeKind::Announced;
-        let pushed = match name {
-            "lmove" | "blmove" => moved(args, false),
-            _ => "lpush",
-        };
         arrival.event = Some((class::LIST, Cow::Borrowed(pushed)));
         list.insert(from + at, arrival);
         return;

@@ -6,21 +6,24 @@
 
 use bailiwick_frame::{Args, Encoder};
 
+use super::EffectRule;
 use super::flags::{FAST, READONLY, WRITE};
 use super::parse::{self, Base, TimeUnit};
 use super::{
-    Category, Command, CommandError, DEFAULT, Handler, Keys, Noop, NoopReply, Outcome, ReadContext,
+    Category, Command, CommandError, DEFAULT, Keys, Noop, NoopReply, Outcome, ReadContext,
     WriteContext,
 };
+use super::{Change, Family, Pages, Returns};
 use crate::commands::key_uses;
 
 /// Common fields of commands about the expiry of their first argument.
-const EXPIRY: Command = Command {
+const EXPIRY: Family = Family {
     arity: 2,
     flags: READONLY | FAST,
     categories: Category::Keyspace as u32,
     keys: Keys::FIRST,
     syntax: "key",
+    effects: EffectRule::EXPIRY,
     ..DEFAULT
 };
 
@@ -31,11 +34,13 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: WRITE | FAST,
         summary: "Lets a key expire after a number of seconds.",
         syntax: "key seconds [NX | XX | GT | LT]",
-        handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, out, "expire", TimeUnit::Seconds, Base::Now)
-        }),
         key_uses: &[key_uses::UPDATE],
-        ..EXPIRY
+        ..EXPIRY.write(
+            Change::Any,
+            Returns::Short,
+            Pages::Unread,
+            |ctx, args, out| expire(ctx, args, out, "expire", TimeUnit::Seconds, Base::Now),
+        )
     },
     Command {
         name: "pexpire",
@@ -44,11 +49,13 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.6.0",
         summary: "Lets a key expire after a number of milliseconds.",
         syntax: "key milliseconds [NX | XX | GT | LT]",
-        handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, out, "pexpire", TimeUnit::Milliseconds, Base::Now)
-        }),
         key_uses: &[key_uses::UPDATE],
-        ..EXPIRY
+        ..EXPIRY.write(
+            Change::Any,
+            Returns::Short,
+            Pages::Unread,
+            |ctx, args, out| expire(ctx, args, out, "pexpire", TimeUnit::Milliseconds, Base::Now),
+        )
     },
     Command {
         name: "expireat",
@@ -57,13 +64,17 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Lets a key expire at a Unix time in seconds.",
         syntax: "key unix-time-seconds [NX | XX | GT | LT]",
-        handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, out, "expireat", TimeUnit::Seconds, |_| {
-                Base::Epoch
-            })
-        }),
         key_uses: &[key_uses::UPDATE],
-        ..EXPIRY
+        ..EXPIRY.write(
+            Change::Any,
+            Returns::Short,
+            Pages::Unread,
+            |ctx, args, out| {
+                expire(ctx, args, out, "expireat", TimeUnit::Seconds, |_| {
+                    Base::Epoch
+                })
+            },
+        )
     },
     Command {
         name: "pexpireat",
@@ -72,68 +83,69 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.6.0",
         summary: "Lets a key expire at a Unix time in milliseconds.",
         syntax: "key unix-time-milliseconds [NX | XX | GT | LT]",
-        handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, out, "pexpireat", TimeUnit::Milliseconds, |_| {
-                Base::Epoch
-            })
-        }),
         key_uses: &[key_uses::UPDATE],
-        ..EXPIRY
+        ..EXPIRY.write(
+            Change::Any,
+            Returns::Short,
+            Pages::Unread,
+            |ctx, args, out| {
+                expire(ctx, args, out, "pexpireat", TimeUnit::Milliseconds, |_| {
+                    Base::Epoch
+                })
+            },
+        )
     },
     Command {
         name: "ttl",
         summary: "Tells how many seconds a key has left.",
-        handler: Handler::Read(|ctx, args, out| {
+        tips: &["nondeterministic_output"],
+        key_uses: &[key_uses::READ],
+        ..EXPIRY.read(Returns::Short, Pages::Unread, |ctx, args, out| {
             tell(ctx, args, out, |at_ms, now_ms| {
                 round_to_seconds(left_ms(at_ms, now_ms))
             })
-        }),
-        tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
-        ..EXPIRY
+        })
     },
     Command {
         name: "pttl",
         since: "2.6.0",
         summary: "Tells how many milliseconds a key has left.",
-        handler: Handler::Read(|ctx, args, out| tell(ctx, args, out, left_ms)),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
-        ..EXPIRY
+        ..EXPIRY.read(Returns::Short, Pages::Unread, |ctx, args, out| {
+            tell(ctx, args, out, left_ms)
+        })
     },
     Command {
         name: "expiretime",
         since: "7.0.0",
         summary: "Tells the Unix time in seconds at which a key expires.",
-        handler: Handler::Read(|ctx, args, out| {
+        key_uses: &[key_uses::READ],
+        ..EXPIRY.read(Returns::Short, Pages::Unread, |ctx, args, out| {
             tell(ctx, args, out, |at_ms, _| {
                 round_to_seconds(ctx.keyspace.clock_offset.visible(at_ms))
             })
-        }),
-        key_uses: &[key_uses::READ],
-        ..EXPIRY
+        })
     },
     Command {
         name: "pexpiretime",
         since: "7.0.0",
         summary: "Tells the Unix time in milliseconds at which a key expires.",
-        handler: Handler::Read(|ctx, args, out| {
+        key_uses: &[key_uses::READ],
+        ..EXPIRY.read(Returns::Short, Pages::Unread, |ctx, args, out| {
             tell(ctx, args, out, |at_ms, _| {
                 ctx.keyspace.clock_offset.visible(at_ms)
             })
-        }),
-        key_uses: &[key_uses::READ],
-        ..EXPIRY
+        })
     },
     Command {
         name: "persist",
         flags: WRITE | FAST,
         since: "2.2.0",
         summary: "Takes a key's expiry away.",
-        handler: Handler::Write(persist),
         noop: Noop::if_absent(NoopReply::Zero),
         key_uses: &[key_uses::UPDATE],
-        ..EXPIRY
+        ..EXPIRY.write(Change::Any, Returns::Short, Pages::Unread, persist)
     },
 ];
 

@@ -15,11 +15,12 @@ use bailiwick_keyspace::{Entry, ObjectRef, ValueRef};
 
 use super::flags::{FAST, READONLY, WRITE};
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, ReadContext,
-    StringRef, WriteContext,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, ReadContext, StringRef,
+    WriteContext,
 };
+use super::{Change, Family, Pages, Returns};
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::String as u32,
     keys: Keys::FIRST,
     group: Group::String,
@@ -34,8 +35,7 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: WRITE | FAST,
         summary: "Removes a key if it holds this string.",
         syntax: "key value",
-        handler: Handler::Write(delifeq),
-        ..ROW
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, delifeq)
     },
     Command {
         name: "fence",
@@ -43,8 +43,7 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST,
         summary: "Replies with the fencing token of a key that was set with FENCE.",
         syntax: "key",
-        handler: Handler::Read(fence),
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, fence)
     },
 ];
 

@@ -8,13 +8,16 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::Keyspace;
 
+use super::EffectRule;
+use super::flags::CROSSES_DATABASES;
 use super::flags::{FAST, INTERNAL, LEVEL_8, READONLY, WRITE};
 use super::key_change::ChangeKind;
 use super::parse;
 use super::{
-    Category, Command, CommandError, DEFAULT, FanOut, Group, Handler, Outcome, ReadContext,
-    WriteContext, is_option,
+    Category, Command, CommandError, DEFAULT, FanOut, Group, Outcome, ReadContext, WriteContext,
+    is_option,
 };
+use super::{Change, Pages, Returns};
 
 const CATEGORIES: u32 = Category::Keyspace as u32 | Category::Dangerous as u32;
 
@@ -27,51 +30,47 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Server,
         summary: "Removes all keys of the database.",
         syntax: "[ASYNC | SYNC]",
-        handler: Handler::Write(flushdb),
         fan_out: FanOut::Flush,
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..DEFAULT
+        ..DEFAULT.write(Change::Removes, Returns::Short, Pages::None, flushdb)
     },
     Command {
         name: "flushall",
         arity: -1,
-        flags: WRITE,
+        flags: WRITE | CROSSES_DATABASES,
         categories: CATEGORIES,
         group: Group::Server,
         summary: "Removes all keys of all databases.",
         syntax: "[ASYNC | SYNC]",
-        handler: Handler::Write(flushall),
         fan_out: FanOut::Flush,
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..DEFAULT
+        ..DEFAULT.write(Change::Removes, Returns::Short, Pages::None, flushall)
     },
     Command {
         name: "swapdb",
         arity: 3,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | CROSSES_DATABASES,
         categories: CATEGORIES,
         group: Group::Server,
         since: "4.0.0",
         summary: "Exchanges two databases for all clients.",
         syntax: "index1 index2",
-        handler: Handler::Write(swapdb),
-        ..DEFAULT
+        effects: EffectRule::SWAP,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, swapdb)
     },
     // -> the number of databases.
     Command {
         name: "_databases",
         arity: 1,
         flags: INTERNAL | READONLY | LEVEL_8,
-        handler: Handler::Read(count),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, count)
     },
     // number -> OK. The group then has at least so many.
     Command {
         name: "_raisedatabases",
         arity: 2,
         flags: INTERNAL | WRITE | LEVEL_8,
-        handler: Handler::Write(raise),
-        ..DEFAULT
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, raise)
     },
 ];
 

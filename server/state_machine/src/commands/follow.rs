@@ -12,15 +12,17 @@ use bailiwick_keyspace::hash_slot::slot_of;
 use bailiwick_keyspace::{ClockOffset, LOOK_AHEAD, TimeShift, rdb};
 use bytes::Bytes;
 
+use super::flags::{KEEPS_KEYS, ORDERED};
 use super::levels::known_at;
+use super::{Change, Pages, Returns};
 use super::{
     Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteCaller,
     WriteContext, events, is_option, lookup_logged, may_create_path, not_served_of, parse,
 };
 use crate::upstream::{BatchReader, FollowMode, MasterTime, Receipt, likely_keys, put_command};
 
-const INTERNAL: u32 = Flag::Internal as u32 | Flag::Level6 as u32;
-const WRITE: u32 = INTERNAL | Flag::Write as u32;
+const INTERNAL: u64 = Flag::Internal as u64 | Flag::Level6 as u64;
+const WRITE: u64 = INTERNAL | Flag::Write as u64;
 
 /// Maximum number of bytes of a command's name and key in a receipt.
 const SHOWN_BYTES: usize = 80;
@@ -36,34 +38,30 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_upstream",
         arity: 2,
-        flags: WRITE,
-        handler: Handler::Write(upstream),
-        ..DEFAULT
+        flags: WRITE | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, upstream)
     },
     // token sequence mode progress batch -> receipt, ids of groups. The master's time may be
     // appended to the mode, where builds below level 8 do not look.
     Command {
         name: "_follow",
         arity: 6,
-        flags: WRITE,
-        handler: Handler::Write(follow),
-        ..DEFAULT
+        flags: WRITE | ORDERED,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, follow)
     },
     // -> bytes that change with the group's keys and functions.
     Command {
         name: "_fingerprint",
         arity: 1,
-        flags: Flag::Internal as u32 | Flag::Level7 as u32 | Flag::Write as u32,
-        handler: Handler::Write(fingerprint),
-        ..DEFAULT
+        flags: Flag::Internal as u64 | Flag::Level7 as u64 | Flag::Write as u64 | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, fingerprint)
     },
     // bitmap DB | ALL. Removes the keys of these hash slots; only within a batch.
     Command {
         name: "_flushslots",
         arity: 3,
-        flags: WRITE,
-        handler: Handler::Write(flush_slots),
-        ..DEFAULT
+        flags: WRITE | Flag::Share as u64,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, flush_slots)
     },
     // key database [master's time] -> a batch that recreates the key, even if it has expired.
     Command {
@@ -71,10 +69,15 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: -3,
         flags: INTERNAL,
         keys: Keys::FIRST,
-        handler: Handler::Read(recreate),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Whole, Pages::All, recreate)
     },
 ];
+
+/// Whether a request has commands of a master that is followed.
+#[must_use]
+pub fn follows_master(command: &Command, args: Args<'_>) -> bool {
+    command.name == "_follow" && args.arg(3) != [FollowMode::Off as u8]
+}
 
 /// Refuses a command of a client that would change the data of a read-only replica. Commands that
 /// run other commands pass; those are checked in turn.

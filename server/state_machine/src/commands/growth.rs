@@ -8,33 +8,8 @@
 //! *Invariant: a claim is computed from arguments and content only,* never from the size of
 //! allocations, which differs between replicas.
 
-use super::CommandRef;
-use super::cross_group::handles_locks;
+use super::Flag;
 use super::{CommandError, Outcome, WriteContext, find, json, sketch};
-
-/// The commands that claim, beside those of scripts, sketches and JSON. A leader lets only one entry
-/// with any of them be in flight, since each entry's budget is all the memory that is free.
-const CLAIMING: [&str; 19] = [
-    "bitfield",
-    "bitop",
-    "copy",
-    "georadius",
-    "georadiusbymember",
-    "geosearchstore",
-    "pfmerge",
-    "restore",
-    "sdiffstore",
-    "setbit",
-    "setrange",
-    "sinterstore",
-    "sort",
-    "stagekey",
-    "sunionstore",
-    "zdiffstore",
-    "zinterstore",
-    "zrangestore",
-    "zunionstore",
-];
 
 /// What is claimed for an element of a list or a set beside its bytes, and for a word that a script
 /// passes to a write.
@@ -62,13 +37,13 @@ impl MemoryBudget {
     };
 }
 
-/// Whether the command of this name may take memory from its entry's budget.
+/// Whether the command of this name may take memory from its entry's budget. A leader lets only one
+/// entry with such a command be in flight, since each entry's budget is all the memory that is free.
 #[must_use]
 pub fn may_claim(name: &str) -> bool {
-    let claims = |it: CommandRef| {
-        it.runs_script() || handles_locks(&it) || sketch::may_claim(&it) || json::may_claim(&it)
-    };
-    CLAIMING.contains(&name) || find(name.as_bytes()).is_some_and(claims)
+    find(name.as_bytes()).is_some_and(|it| {
+        it.has(Flag::Claims) || it.runs_script() || sketch::may_claim(&it) || json::may_claim(&it)
+    })
 }
 
 impl Default for MemoryBudget {
@@ -194,9 +169,6 @@ mod tests {
 
     #[test]
     fn commands_that_claim_are_known_by_name() {
-        for name in super::CLAIMING {
-            assert!(super::find(name.as_bytes()).is_some(), "{name}");
-        }
         assert!(
             ["copy", "evalsha", "fcall"]
                 .into_iter()

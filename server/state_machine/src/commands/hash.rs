@@ -6,16 +6,19 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Hash, HashRef, Layout};
 
+use super::Event;
 use super::context::{held, is_absent_or};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
+use super::flags::{NAMES_FIELDS, REPEATABLE};
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Noop, NoopReply, Outcome,
-    ReadContext, WriteContext,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Noop, NoopReply, Outcome, ReadContext,
+    WriteContext,
 };
+use super::{Change, Family, Pages, Returns};
 use crate::commands::key_uses;
 
 /// Common fields of all rows about hashes.
-pub(super) const ROW: Command = Command {
+pub(super) const ROW: Family = Family {
     categories: Category::Hash as u32,
     keys: Keys::FIRST,
     group: Group::Hash,
@@ -27,32 +30,30 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "hset",
         arity: -4,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         complexity: "O(N) where N is the number of fields given",
         summary: "Gives fields of a hash values and counts the fields that are new.",
         syntax: "key field value [field value ...]",
-        handler: Handler::Write(hset),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::FIELD_PAIRS, hset)
     },
     Command {
         name: "hmset",
         arity: -4,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         complexity: "O(N) where N is the number of fields given",
         summary: "Gives fields of a hash values; the older form of HSET.",
         syntax: "key field value [field value ...]",
-        handler: Handler::Write(hmset),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        event: Event::As("hset"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::FIELD_PAIRS, hmset)
     },
     Command {
         name: "hsetnx",
         arity: 4,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         summary: "Gives a field of a hash a value unless it has one.",
         syntax: "key field value",
-        handler: Handler::Write(hsetnx),
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: |entry, args| {
@@ -66,28 +67,27 @@ pub(super) static COMMANDS: &[Command] = &[
             reply: NoopReply::Zero,
         }),
         key_uses: &[key_uses::EXTEND],
-        ..ROW
+        event: Event::As("hset"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::FIELD, hsetnx)
     },
     Command {
         name: "hget",
         arity: 3,
-        flags: READONLY | FAST,
+        flags: READONLY | FAST | NAMES_FIELDS,
         summary: "Replies with the value of a field.",
         syntax: "key field",
-        handler: Handler::Read(hget),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::FIELD, hget)
     },
     Command {
         name: "hmget",
         arity: -3,
-        flags: READONLY | FAST,
+        flags: READONLY | FAST | NAMES_FIELDS,
         complexity: "O(N) where N is the number of fields asked for",
         summary: "Replies with the values of several fields.",
         syntax: "key field [field ...]",
-        handler: Handler::Read(hmget),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Named, Pages::FIELDS, hmget)
     },
     Command {
         name: "hlen",
@@ -95,46 +95,42 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST,
         summary: "Counts the fields of a hash.",
         syntax: "key",
-        handler: Handler::Read(hlen),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, hlen)
     },
     Command {
         name: "hstrlen",
         arity: 3,
-        flags: READONLY | FAST,
+        flags: READONLY | FAST | NAMES_FIELDS,
         since: "3.2.0",
         summary: "Tells the length of a field's value.",
         syntax: "key field",
-        handler: Handler::Read(hstrlen),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::FIELD_HEADS, hstrlen)
     },
     Command {
         name: "hexists",
         arity: 3,
-        flags: READONLY | FAST,
+        flags: READONLY | FAST | NAMES_FIELDS,
         summary: "Tells whether a hash has a field.",
         syntax: "key field",
-        handler: Handler::Read(hexists),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::FIELD_HEADS, hexists)
     },
     Command {
         name: "hdel",
         arity: -3,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE,
         complexity: "O(N) where N is the number of fields to remove",
         summary: "Removes fields from a hash and counts those that were there.",
         syntax: "key field [field ...]",
-        handler: Handler::Write(hdel),
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: |entry, args| is_absent_or::<Hash>(entry, |hash| hash.get(args.arg(2)).is_none()),
             reply: NoopReply::Zero,
         }),
         key_uses: &[key_uses::TRIM],
-        ..ROW
+        ..ROW.write(Change::Shrinks, Returns::Short, Pages::FIELD_HEADS, hdel)
     },
 ];
 

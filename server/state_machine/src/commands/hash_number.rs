@@ -6,23 +6,25 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Hash, HashField, parse_canonical_int};
 
+use super::EffectRule;
 use super::decimal::Decimal;
+use super::flags::REPEATABLE;
 use super::flags::{DENYOOM, FAST, WRITE};
 use super::hash::ROW;
 use super::parse::integer;
-use super::{Command, CommandError, Handler, Outcome, WriteContext};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, Outcome, WriteContext};
 use crate::commands::key_uses;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "hincrby",
         arity: 4,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         summary: "Adds an integer to the one in a field, which is zero if the field is absent.",
         syntax: "key field increment",
-        handler: Handler::Write(hincrby),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::FIELD, hincrby)
     },
     Command {
         name: "hincrbyfloat",
@@ -31,9 +33,9 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.6.0",
         summary: "Adds a number to the one in a field, which is zero if the field is absent.",
         syntax: "key field increment",
-        handler: Handler::Write(hincrbyfloat),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        effects: EffectRule::FIELD,
+        ..ROW.write(Change::Any, Returns::Short, Pages::FIELD, hincrbyfloat)
     },
 ];
 

@@ -9,10 +9,12 @@ use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Elements, Hash, HashField, HashRef};
 
 use super::flags::READONLY;
+use super::flags::WALKS;
 use super::hash::ROW;
 use super::random::{self, SampleSize};
 use super::scan::{self, ScanOptions, Walk};
-use super::{Command, CommandError, Handler, Outcome, ReadContext, is_option};
+use super::{Command, CommandError, Outcome, ReadContext, is_option};
+use super::{Pages, Returns};
 use crate::commands::key_uses;
 
 /// Maximum number of fields up to which iterating over all is faster than looking up each chosen
@@ -23,38 +25,35 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "hgetall",
         arity: 2,
-        flags: READONLY,
+        flags: READONLY | WALKS,
         complexity: "O(N) where N is the number of fields",
         summary: "Replies with all fields of a hash and their values.",
         syntax: "key",
-        handler: Handler::Read(hgetall),
         tips: &["nondeterministic_output_order"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::All, Pages::HASH_ALL, hgetall)
     },
     Command {
         name: "hkeys",
         arity: 2,
-        flags: READONLY,
+        flags: READONLY | WALKS,
         complexity: "O(N) where N is the number of fields",
         summary: "Lists all fields of a hash.",
         syntax: "key",
-        handler: Handler::Read(hkeys),
         tips: &["nondeterministic_output_order"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::HASH_ALL, hkeys)
     },
     Command {
         name: "hvals",
         arity: 2,
-        flags: READONLY,
+        flags: READONLY | WALKS,
         complexity: "O(N) where N is the number of fields",
         summary: "Lists the values of all fields of a hash.",
         syntax: "key",
-        handler: Handler::Read(hvals),
         tips: &["nondeterministic_output_order"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Whole, Pages::HASH_ALL, hvals)
     },
     Command {
         name: "hscan",
@@ -64,10 +63,9 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(1) for a call, O(N) for a whole iteration over N fields",
         summary: "Lists fields and their values a few at a time, from a cursor to the next.",
         syntax: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
-        handler: Handler::Read(hscan),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::HASH_SCAN, hscan)
     },
     Command {
         name: "hrandfield",
@@ -77,10 +75,9 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of fields asked for",
         summary: "Picks fields of a hash at random.",
         syntax: "key [count [WITHVALUES]]",
-        handler: Handler::Read(hrandfield),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::HASH_SAMPLE, hrandfield)
     },
 ];
 

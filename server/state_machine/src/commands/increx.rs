@@ -6,12 +6,12 @@
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::{Expiry, NewValue, parse_canonical_int};
 
+use super::Event;
 use super::decimal::Decimal;
 use super::flags::{DENYOOM, FAST, LEVEL_6, WRITE};
 use super::key_change::class;
-use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, WriteContext, parse,
-};
+use super::{Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, WriteContext, parse};
+use super::{Change, Pages, Returns};
 
 const CROSSED: CommandError = CommandError::text("ERR LBOUND can't be greater than UBOUND");
 const TOO_FAR: CommandError = CommandError::text("ERR applied increment would overflow");
@@ -28,8 +28,8 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     syntax: "key [BYFLOAT float | BYINT integer] [SATURATE] [LBOUND lowerbound] \
              [UBOUND upperbound] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
              PXAT unix-time-milliseconds | PERSIST] [ENX]",
-    handler: Handler::Write(increx),
-    ..DEFAULT
+    event: Event::InPlace("increx"),
+    ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, increx)
 }];
 
 /// The options; numbers are parsed when their type is known.

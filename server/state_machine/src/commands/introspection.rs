@@ -4,7 +4,7 @@
 //! generated in [`docs`](super::docs), from all tables.
 
 use super::flags::{ADMIN, ANYTIME};
-use super::{Category, Command, DEFAULT, Flag, Group, Handler, NodeCommand};
+use super::{Category, Command, DEFAULT, Flag, Group, NodeCommand};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -17,9 +17,8 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of commands",
         summary: "Describes all commands.",
         subcommands: COMMAND_SUBCOMMANDS,
-        handler: Handler::Node(NodeCommand::Command),
         tips: &["nondeterministic_output_order"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Command)
     },
     Command {
         name: "config",
@@ -28,8 +27,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.0.0",
         complexity: "Depends on subcommand.",
         summary: "Reads and changes the configuration.",
-        subcommands: CONFIG_SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(CONFIG_SUBCOMMANDS)
     },
 ];
 
@@ -43,8 +41,7 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
         since: "2.8.13",
         summary: "Counts the commands.",
         parent: "command",
-        handler: Handler::Node(NodeCommand::CommandCount),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::CommandCount)
     },
     Command {
         name: "docs",
@@ -57,9 +54,8 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
         summary: "Documents the named commands, or all.",
         syntax: "[command-name [command-name ...]]",
         parent: "command",
-        handler: Handler::Node(NodeCommand::CommandDocs),
         tips: &["nondeterministic_output_order"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::CommandDocs)
     },
     Command {
         name: "getkeys",
@@ -72,8 +68,7 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
         summary: "Finds the keys in a command with its arguments.",
         syntax: "command arg [arg ...]",
         parent: "command",
-        handler: Handler::Node(NodeCommand::CommandGetkeys),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::CommandGetkeys)
     },
     Command {
         name: "getkeysandflags",
@@ -86,8 +81,7 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
         summary: "Finds the keys in a command, and how it uses them.",
         syntax: "command arg [arg ...]",
         parent: "command",
-        handler: Handler::Node(NodeCommand::CommandGetkeysandflags),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::CommandGetkeysandflags)
     },
     Command {
         name: "help",
@@ -98,8 +92,7 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
         since: "5.0.0",
         summary: "Lists the subcommands.",
         parent: "command",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "info",
@@ -112,9 +105,8 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
         summary: "Describes the named commands, or all.",
         syntax: "[command-name [command-name ...]]",
         parent: "command",
-        handler: Handler::Node(NodeCommand::CommandInfo),
         tips: &["nondeterministic_output_order"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::CommandInfo)
     },
     Command {
         name: "list",
@@ -127,9 +119,8 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
         summary: "Lists the commands' names.",
         syntax: "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]",
         parent: "command",
-        handler: Handler::Node(NodeCommand::CommandList),
         tips: &["nondeterministic_output_order"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::CommandList)
     },
 ];
 
@@ -137,7 +128,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "cluster",
         arity: -4,
-        flags: ADMIN | Flag::Level7 as u32,
+        flags: ADMIN | Flag::Level7 as u64,
         group: Group::Server,
         since: super::cluster::SINCE,
         complexity: "O(N) where N is the number of parameters",
@@ -145,8 +136,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
         syntax: "<SET <parameter value [parameter value ...]> | GET pattern [pattern ...] | UNSET \
                  parameter [parameter ...]>",
         parent: "config",
-        handler: Handler::Node(NodeCommand::ConfigCluster),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ConfigCluster)
     },
     Command {
         name: "get",
@@ -158,8 +148,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
         summary: "Shows configuration parameters that match patterns.",
         syntax: "parameter [parameter ...]",
         parent: "config",
-        handler: Handler::Node(NodeCommand::ConfigGet),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ConfigGet)
     },
     Command {
         name: "help",
@@ -169,8 +158,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
         since: "5.0.0",
         summary: "Lists the subcommands.",
         parent: "config",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "resetstat",
@@ -180,8 +168,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
         since: "2.0.0",
         summary: "Sets the counters of INFO to zero.",
         parent: "config",
-        handler: Handler::Node(NodeCommand::ConfigResetstat),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ConfigResetstat)
     },
     Command {
         name: "rewrite",
@@ -191,8 +178,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
         since: "2.8.0",
         summary: "Writes the present configuration into the configuration file.",
         parent: "config",
-        handler: Handler::Node(NodeCommand::ConfigRewrite),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ConfigRewrite)
     },
     Command {
         name: "set",
@@ -204,8 +190,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
         summary: "Changes configuration parameters while the server runs.",
         syntax: "parameter value [parameter value ...]",
         parent: "config",
-        handler: Handler::Node(NodeCommand::ConfigSet),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::ConfigSet)
     },
 ];

@@ -69,6 +69,16 @@ impl Keys {
             && stream_keys(args, level).is_empty()
     }
 
+    /// Whether a request can have more than one key.
+    #[must_use]
+    pub const fn may_be_several(self) -> bool {
+        match self {
+            Self::None => false,
+            Self::Range { first, last, .. } => first.cast_signed() != last,
+            _ => true,
+        }
+    }
+
     /// The first argument is the only key.
     pub const FIRST: Self = Self::Range {
         first: 1,

@@ -40,24 +40,33 @@ pub(super) fn of(command: &Command) -> KeyUses {
 /// Returns the flags of the keys in a request, if they depend on its options; those of [`of`]
 /// otherwise.
 pub(super) fn actual(command: &Command, args: Args<'_>) -> KeyUses {
-    let has = |from, options: &[&str]| {
-        let is_one = |at| options.iter().any(|option| is_option(args, at, option));
-        (from..args.len()).any(is_one)
-    };
-    let compares = |from| has(from, &["ifeq", "ifne", "ifdeq", "ifdne"]);
-    match command.name {
-        "set" if has(3, &["get"]) => &[CHANGE],
-        "set" if compares(3) => &[UPDATE],
-        "set" => &[OVERWRITE],
-        "delex" if !compares(2) => &[DELETE],
-        "sort" => &[READ, OVERWRITE],
-        "bitfield" if bitfield_only_reads(args) => &[READ],
-        "bitfield" => &[CHANGE],
-        _ => of(command),
+    command
+        .actual_key_uses
+        .map_or_else(|| of(command), |it| it(args))
+}
+
+pub(super) fn of_set(args: Args<'_>) -> KeyUses {
+    match () {
+        () if (3..args.len()).any(|at| is_option(args, at, "get")) => &[CHANGE],
+        () if compares(args, 3) => &[UPDATE],
+        () => &[OVERWRITE],
     }
 }
 
-fn bitfield_only_reads(args: Args<'_>) -> bool {
+pub(super) fn of_delex(args: Args<'_>) -> KeyUses {
+    if compares(args, 2) {
+        &[TRIM]
+    } else {
+        &[DELETE]
+    }
+}
+
+fn compares(args: Args<'_>, from: usize) -> bool {
+    let options = ["ifeq", "ifne", "ifdeq", "ifdne"];
+    (from..args.len()).any(|at| options.iter().any(|option| is_option(args, at, option)))
+}
+
+pub(super) fn of_bitfield(args: Args<'_>) -> KeyUses {
     let mut at = 2;
     while let Some(operation) = args.get(at) {
         let behind = args.len() - at - 1;
@@ -66,10 +75,10 @@ fn bitfield_only_reads(args: Args<'_>) -> bool {
         } else if operation.eq_ignore_ascii_case(b"overflow") && behind >= 1 {
             at += 2;
         } else {
-            return false;
+            return &[CHANGE];
         }
     }
-    true
+    &[READ]
 }
 
 #[cfg(test)]

@@ -6,10 +6,11 @@
 use bailiwick_frame::{Args, Encoder};
 
 use super::flags::{FAST, READONLY, WRITE};
+use super::flags::{OVERWRITES, REPEATABLE};
 use super::{
-    Category, Command, DEFAULT, FanOut, Handler, Keys, Noop, NoopReply, Outcome, ReadContext,
-    WriteContext,
+    Category, Command, DEFAULT, FanOut, Keys, Noop, NoopReply, Outcome, ReadContext, WriteContext,
 };
+use super::{Change, Pages, Returns, Split};
 use crate::commands::key_uses;
 
 const KEYSPACE: u32 = Category::Keyspace as u32;
@@ -18,35 +19,35 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "del",
         arity: -2,
-        flags: WRITE,
+        flags: WRITE | REPEATABLE | OVERWRITES,
         categories: KEYSPACE,
         keys: Keys::ALL,
         complexity: "O(N) where N is the number of keys",
         summary: "Removes keys and counts those that were there.",
         syntax: "key [key ...]",
-        handler: Handler::Write(del),
         fan_out: FanOut::Sum,
         noop: Noop::if_absent(NoopReply::Zero),
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::DELETE],
-        ..DEFAULT
+        split: Split::Sum,
+        ..DEFAULT.write(Change::Removes, Returns::Short, Pages::Unread, del)
     },
     Command {
         name: "unlink",
         arity: -2,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE | OVERWRITES,
         categories: KEYSPACE,
         keys: Keys::ALL,
         since: "4.0.0",
         complexity: "O(N) where N is the number of keys",
         summary: "Removes keys like DEL, for clients that fear the cost of a large value.",
         syntax: "key [key ...]",
-        handler: Handler::Write(del),
         fan_out: FanOut::Sum,
         noop: Noop::if_absent(NoopReply::Zero),
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::DELETE],
-        ..DEFAULT
+        split: Split::Sum,
+        ..DEFAULT.write(Change::Removes, Returns::Short, Pages::Unread, del)
     },
     Command {
         name: "exists",
@@ -57,11 +58,11 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of keys",
         summary: "Counts which of the keys exist, a key named twice counting twice.",
         syntax: "key [key ...]",
-        handler: Handler::Read(exists),
         fan_out: FanOut::Sum,
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::INSPECT],
-        ..DEFAULT
+        split: Split::Sum,
+        ..DEFAULT.read(Returns::Short, Pages::Unread, exists)
     },
     Command {
         name: "touch",
@@ -73,11 +74,11 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of keys",
         summary: "Marks keys as just accessed and counts those that exist.",
         syntax: "key [key ...]",
-        handler: Handler::Read(touch),
         fan_out: FanOut::Sum,
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::INSPECT],
-        ..DEFAULT
+        split: Split::Sum,
+        ..DEFAULT.read(Returns::Short, Pages::None, touch)
     },
     Command {
         name: "type",
@@ -87,9 +88,8 @@ pub(super) static COMMANDS: &[Command] = &[
         keys: Keys::FIRST,
         summary: "Names the type of a key's value.",
         syntax: "key",
-        handler: Handler::Read(type_of),
         key_uses: &[key_uses::INSPECT],
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Short, Pages::Unread, type_of)
     },
 ];
 

@@ -10,9 +10,10 @@ use bailiwick_frame::{Args, Encoder};
 use super::flags::READONLY;
 use super::parse::integer;
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, ReadContext,
-    StringRef, check_string_len, is_option,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, ReadContext, StringRef,
+    check_string_len, is_option,
 };
+use super::{Pages, Returns, Split};
 use crate::commands::key_uses;
 
 /// The rows of this module.
@@ -31,9 +32,9 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     complexity: "O(N*M), N and M being the lengths of the strings.",
     summary: "Finds the longest common subsequence of two strings.",
     syntax: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
-    handler: Handler::Read(lcs),
     key_uses: &[key_uses::READ],
-    ..DEFAULT
+    split: Split::Never,
+    ..DEFAULT.read(Returns::Part, Pages::None, lcs)
 }];
 
 fn lcs(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -4,9 +4,11 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{Feature, Level};
 
 use super::categories::is_module_category;
+use super::flags::KEEPS_KEYS;
 use super::flags::{INTERNAL, LEVEL_7, LEVEL_8, LEVEL_9, WRITE};
 use super::registry::find;
-use super::{Command, CommandError, CommandRef, DEFAULT, Handler, Outcome, WriteContext};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, CommandRef, DEFAULT, Outcome, WriteContext};
 
 /// What an operator is told when something is refused because of the level.
 pub const FINISH_UPGRADE: &str = "upgrade all nodes, and run CLUSTER UPGRADE FINISH";
@@ -16,25 +18,22 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_level",
         arity: 1,
-        flags: INTERNAL | WRITE | LEVEL_7,
-        handler: Handler::Write(level),
-        ..DEFAULT
+        flags: INTERNAL | WRITE | LEVEL_7 | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, level)
     },
     // -> OK. The same for level 8.
     Command {
         name: "_level8",
         arity: 1,
-        flags: INTERNAL | WRITE | LEVEL_8,
-        handler: Handler::Write(level),
-        ..DEFAULT
+        flags: INTERNAL | WRITE | LEVEL_8 | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, level)
     },
     // -> OK. The same for level 9.
     Command {
         name: "_level9",
         arity: 1,
-        flags: INTERNAL | WRITE | LEVEL_9,
-        handler: Handler::Write(level),
-        ..DEFAULT
+        flags: INTERNAL | WRITE | LEVEL_9 | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, level)
     },
 ];
 

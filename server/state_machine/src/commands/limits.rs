@@ -9,33 +9,21 @@ use bailiwick_keyspace::Keyspace;
 use smallvec::SmallVec;
 
 use super::flags::{INTERNAL, READONLY};
-use super::{
-    Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext, key_uses,
-};
+use super::is_staged_key;
+use super::{Command, CommandError, DEFAULT, Flag, Outcome, ReadContext, WriteContext, key_uses};
+use super::{Pages, Returns};
 
 /// The commands of one entry may claim the limit of a prefix and this much, as a script's writes
 /// count even if they only replace values.
 const CLAIM_SLACK_BYTES: u64 = 4 << 20;
-
-/// The commands that move data from their first key to the second.
-pub(super) const MOVES: [&str; 7] = [
-    "blmove",
-    "brpoplpush",
-    "lmove",
-    "rename",
-    "renamenx",
-    "rpoplpush",
-    "smove",
-];
 
 pub(super) static COMMANDS: &[Command] = &[
     // prefix -> its keys, bytes, evicted keys and full scopes in this group, with spaces between.
     Command {
         name: "_usage",
         arity: 2,
-        flags: READONLY | INTERNAL | Flag::Level7 as u32,
-        handler: Handler::Read(usage),
-        ..DEFAULT
+        flags: READONLY | INTERNAL | Flag::Level7 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, usage)
     },
 ];
 
@@ -83,7 +71,7 @@ pub(crate) fn full_prefixes<'a>(
     }
     match () {
         // The consumers of a queue have to go on, or it would stay full.
-        () if MOVES.contains(&command.name) => full_above(args.arg(2))
+        () if command.has(Flag::Moves) => full_above(args.arg(2))
             .filter(|it| !args.arg(1).starts_with(it))
             .collect(),
         () if command.may_grow() => written_keys(command, args).flat_map(full_above).collect(),
@@ -177,7 +165,7 @@ pub(super) fn run_bounded(
 /// A followed master has run its commands already, and the keys of a restore count when they replace
 /// the present ones.
 fn is_exempt(keyspace: &Keyspace, command: &Command) -> bool {
-    keyspace.ignores_expiry || command.name == "stagekey"
+    keyspace.ignores_expiry || is_staged_key(command)
 }
 
 fn written_keys<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> {

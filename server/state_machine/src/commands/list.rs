@@ -7,33 +7,36 @@ use std::ops::Range;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::list::{Element, End, List, PackLimit};
 
+use super::Event;
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
+use super::flags::{REPEATABLE, WALKS};
 use super::parse::{integer, non_negative};
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Noop, NoopReply, Outcome,
-    ReadContext, WriteContext,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Noop, NoopReply, Outcome, ReadContext,
+    WriteContext,
 };
+use super::{Change, Family, Pages, Returns};
 use crate::commands::key_uses;
 
 /// Common fields of the rows about lists.
-pub(super) const ROW: Command = Command {
+pub(super) const ROW: Family = Family {
     categories: Category::List as u32,
     keys: Keys::FIRST,
     group: Group::List,
     ..DEFAULT
 };
 
-const PUSH: Command = Command {
+const PUSH: Family = Family {
     arity: -3,
-    flags: WRITE | DENYOOM | FAST,
+    flags: WRITE | DENYOOM | FAST | REPEATABLE,
     complexity: "O(N), N being the number of elements pushed.",
     syntax: "key element [element ...]",
     ..ROW
 };
 
-const POP: Command = Command {
+const POP: Family = Family {
     arity: -2,
-    flags: WRITE | FAST,
+    flags: WRITE | FAST | REPEATABLE,
     complexity: "O(N), N being the number of elements popped.",
     syntax: "key [count]",
     ..ROW
@@ -44,48 +47,49 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "lpush",
         summary: "Puts elements at the left end of a list, one after the other.",
-        handler: Handler::Write(lpush),
         key_uses: &[key_uses::EXTEND],
-        ..PUSH
+        ..PUSH.write(Change::Pushes, Returns::Short, Pages::None, lpush)
     },
     Command {
         name: "rpush",
         summary: "Puts elements at the right end of a list, one after the other.",
-        handler: Handler::Write(rpush),
         key_uses: &[key_uses::EXTEND],
-        ..PUSH
+        ..PUSH.write(Change::Pushes, Returns::Short, Pages::None, rpush)
     },
     Command {
         name: "lpushx",
         since: "2.2.0",
         summary: "Puts elements at the left end of a list if there is one.",
-        handler: Handler::Write(lpushx),
         key_uses: &[key_uses::EXTEND],
-        ..PUSH
+        event: Event::As("lpush"),
+        ..PUSH.write(Change::Any, Returns::Short, Pages::None, lpushx)
     },
     Command {
         name: "rpushx",
         since: "2.2.0",
         summary: "Puts elements at the right end of a list if there is one.",
-        handler: Handler::Write(rpushx),
         key_uses: &[key_uses::EXTEND],
-        ..PUSH
+        event: Event::As("rpush"),
+        ..PUSH.write(Change::Any, Returns::Short, Pages::None, rpushx)
     },
     Command {
         name: "lpop",
         summary: "Takes one element, or several, off the left end of a list.",
-        handler: Handler::Write(lpop),
         noop: Noop::if_absent(NoopReply::Null),
         key_uses: &[key_uses::REMOVE],
-        ..POP
+        ..POP.write(
+            Change::Shrinks,
+            Returns::Popped,
+            Pages::LIST_POP_FRONT,
+            lpop,
+        )
     },
     Command {
         name: "rpop",
         summary: "Takes one element, or several, off the right end of a list.",
-        handler: Handler::Write(rpop),
         noop: Noop::if_absent(NoopReply::Null),
         key_uses: &[key_uses::REMOVE],
-        ..POP
+        ..POP.write(Change::Shrinks, Returns::Popped, Pages::LIST_POP_BACK, rpop)
     },
     Command {
         name: "llen",
@@ -93,21 +97,19 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST,
         summary: "Tells how many elements a list has.",
         syntax: "key",
-        handler: Handler::Read(llen),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, llen)
     },
     Command {
         name: "lrange",
         arity: 4,
-        flags: READONLY,
+        flags: READONLY | WALKS,
         complexity: "O(S+N), S being the number of packs before the range or behind it, whichever \
                      is less, and N the number of elements in it.",
         summary: "Replies with the elements from one index to another.",
         syntax: "key start stop",
-        handler: Handler::Read(lrange),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Range, Pages::LIST_RANGE, lrange)
     },
     Command {
         name: "lindex",
@@ -117,9 +119,8 @@ pub(super) static COMMANDS: &[Command] = &[
                      is less.",
         summary: "Replies with the element at an index.",
         syntax: "key index",
-        handler: Handler::Read(lindex),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::LIST_INDEX, lindex)
     },
 ];
 

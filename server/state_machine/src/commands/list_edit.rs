@@ -4,9 +4,11 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::list::{Element, End, List, Side};
 
 use super::flags::{DENYOOM, READONLY, WRITE};
+use super::flags::{REPEATABLE, WALKS};
 use super::list::{ROW, outermost, resolve, span};
 use super::parse::{integer, integer_within};
-use super::{Command, CommandError, Handler, Outcome, ReadContext, WriteContext, is_option};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, Outcome, ReadContext, WriteContext, is_option};
 use crate::commands::key_uses;
 
 const ZERO_RANK: CommandError = CommandError::text(
@@ -21,60 +23,55 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "lset",
         arity: 4,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE,
         complexity: "O(N), N being the number of packs before the element or behind it, whichever \
                      is less.",
         summary: "Replaces the element at an index.",
         syntax: "key index element",
-        handler: Handler::Write(lset),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::LIST_REPLACE, lset)
     },
     Command {
         name: "linsert",
         arity: 5,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE,
         since: "2.2.0",
         complexity: "O(N), N being the number of elements before the pivot.",
         summary: "Inserts an element before or after another one.",
         syntax: "key <BEFORE | AFTER> pivot element",
-        handler: Handler::Write(linsert),
         key_uses: &[key_uses::EXTEND],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::LIST_PIVOT, linsert)
     },
     Command {
         name: "lrem",
         arity: 4,
-        flags: WRITE,
+        flags: WRITE | REPEATABLE,
         complexity: "O(N), N being the length of the list.",
         summary: "Removes elements of a value, starting from the left or from the right.",
         syntax: "key count element",
-        handler: Handler::Write(lrem),
         key_uses: &[key_uses::SHORTEN],
-        ..ROW
+        ..ROW.write(Change::Shrinks, Returns::Short, Pages::LIST_MATCHES, lrem)
     },
     Command {
         name: "ltrim",
         arity: 4,
-        flags: WRITE,
+        flags: WRITE | REPEATABLE,
         complexity: "O(N), N being the number of elements removed.",
         summary: "Removes all elements but those from one index to another.",
         syntax: "key start stop",
-        handler: Handler::Write(ltrim),
         key_uses: &[key_uses::SHORTEN],
-        ..ROW
+        ..ROW.write(Change::Shrinks, Returns::Short, Pages::LIST_TRIM, ltrim)
     },
     Command {
         name: "lpos",
         arity: -3,
-        flags: READONLY,
+        flags: READONLY | WALKS,
         since: "6.0.6",
         complexity: "O(N), N being the number of elements looked at.",
         summary: "Tells at which index, or indexes, an element stands.",
         syntax: "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
-        handler: Handler::Read(lpos),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::LIST_SEARCH, lpos)
     },
 ];
 

@@ -6,9 +6,11 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::list::{Element, End, List, PackLimit};
 
 use super::flags::{DENYOOM, WRITE};
+use super::flags::{MOVES, REPEATABLE};
 use super::list::{ROW, take_one, write_and_remove, write_element};
 use super::parse::integer;
-use super::{Command, CommandError, Flag, Handler, Keys, Outcome, WriteContext, is_option};
+use super::{Change, Pages, Returns, Split};
+use super::{Command, CommandError, Flag, Keys, Outcome, WriteContext, is_option};
 use crate::commands::key_uses;
 
 pub(super) const TWO_KEYS: Keys = Keys::Range {
@@ -25,40 +27,45 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "lmove",
         arity: 5,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE | MOVES,
         keys: TWO_KEYS,
         since: "6.2.0",
         summary: "Takes an element off an end of a list and puts it at an end of another one.",
         syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
-        handler: Handler::Write(lmove),
         key_uses: &[key_uses::REMOVE, key_uses::EXTEND],
-        ..ROW
+        split: Split::Sources,
+        ..ROW.write(Change::Any, Returns::Popped, Pages::LIST_MOVE, lmove)
     },
     Command {
         name: "rpoplpush",
         arity: 3,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE | MOVES,
         keys: TWO_KEYS,
         since: "1.2.0",
         summary: "Takes an element off the right end of a list and puts it at the left end of \
                   another one.",
         syntax: "source destination",
-        handler: Handler::Write(rpoplpush),
         key_uses: &[key_uses::REMOVE, key_uses::EXTEND],
-        ..ROW
+        split: Split::Sources,
+        ..ROW.write(Change::Any, Returns::Popped, Pages::LIST_ROTATE, rpoplpush)
     },
     Command {
         name: "lmpop",
         arity: -4,
-        flags: WRITE | Flag::Movablekeys as u32,
+        flags: WRITE | Flag::Movablekeys as u64 | REPEATABLE,
         keys: Keys::counted(1),
         since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M the number of elements taken.",
         summary: "Takes elements off an end of the first list among several keys.",
         syntax: "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
-        handler: Handler::Write(lmpop),
         key_uses: &[key_uses::REMOVE],
-        ..ROW
+        split: Split::Sources,
+        ..ROW.write(
+            Change::Shrinks,
+            Returns::Popped,
+            Pages::LIST_MULTI_POP,
+            lmpop,
+        )
     },
 ];
 

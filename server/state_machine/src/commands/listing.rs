@@ -12,7 +12,8 @@ use bailiwick_keyspace::Entry;
 use super::flags::{FAST, READONLY};
 use super::glob::Glob;
 use super::scan::{self, ScanOptions, Walk, parse_cursor};
-use super::{Category, Command, DEFAULT, FanOut, Group, Handler, Outcome, ReadContext};
+use super::{Category, Command, DEFAULT, FanOut, Group, Outcome, ReadContext};
+use super::{Pages, Returns};
 
 /// Number of times that RANDOMKEY draws again after an expired key, before it takes the first one
 /// that has not expired. If most keys have not expired, even a second draw is rare.
@@ -29,10 +30,9 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of keys in the database",
         summary: "Lists all keys that match a pattern.",
         syntax: "pattern",
-        handler: Handler::Read(keys),
         fan_out: FanOut::Keys,
         tips: &["request_policy:all_shards", "nondeterministic_output_order"],
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, keys)
     },
     Command {
         name: "scan",
@@ -43,10 +43,9 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(1) for a call, O(N) for a whole iteration over N keys",
         summary: "Lists the keys a few at a time, from a cursor to the next.",
         syntax: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
-        handler: Handler::Read(scan_keys),
         fan_out: FanOut::Scan,
         tips: &["nondeterministic_output", "request_policy:special"],
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, scan_keys)
     },
     Command {
         name: "randomkey",
@@ -54,10 +53,9 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: READONLY,
         categories: KEYSPACE,
         summary: "Picks a key at random.",
-        handler: Handler::Read(randomkey),
         fan_out: FanOut::Random,
         tips: &["request_policy:all_shards", "nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, randomkey)
     },
     Command {
         name: "dbsize",
@@ -66,10 +64,9 @@ pub(super) static COMMANDS: &[Command] = &[
         categories: KEYSPACE,
         group: Group::Server,
         summary: "Counts the keys of the database.",
-        handler: Handler::Read(dbsize),
         fan_out: FanOut::Count,
         tips: &["request_policy:all_shards", "response_policy:agg_sum"],
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Short, Pages::None, dbsize)
     },
 ];
 

@@ -11,11 +11,13 @@ use bailiwick_keyspace::{Entry, TimeShift, rdb};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::dump::put_dump;
+use super::flags::UNSYNCED;
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::{
-    Category, Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome,
-    ReadContext, WriteContext, is_option, key_uses, parse,
+    Category, Command, CommandError, DEFAULT, Flag, Keys, NodeCommand, Outcome, ReadContext,
+    WriteContext, is_option, key_uses, parse,
 };
+use super::{Change, Pages, Returns};
 
 /// Index of the first option.
 const OPTIONS_AT: usize = 6;
@@ -37,7 +39,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "migrate",
         arity: -6,
-        flags: WRITE | Flag::Movablekeys as u32 | Flag::Noscript as u32 | Flag::NoMulti as u32,
+        flags: WRITE | Flag::Movablekeys as u64 | Flag::Noscript as u64 | Flag::NoMulti as u64,
         categories: Category::Keyspace as u32 | Category::Dangerous as u32,
         keys: Keys::Migrated,
         since: "2.6.0",
@@ -45,26 +47,23 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Moves or copies keys to another server.",
         syntax: "host port key destination-db timeout [COPY] [REPLACE] \
                  [AUTH password | AUTH2 username password] [KEYS key [key ...]]",
-        handler: Handler::Node(NodeCommand::Migrate),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::REMOVE, key_uses::REMOVE],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Migrate)
     },
     Command {
         name: "_dumped",
         arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level6 as u32,
+        flags: INTERNAL | READONLY | Flag::Level6 as u64,
         keys: Keys::FIRST,
-        handler: Handler::Read(dumped),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Whole, Pages::All, dumped)
     },
     Command {
         name: "_deldumped",
         arity: 3,
-        flags: INTERNAL | WRITE | Flag::Level6 as u32,
+        flags: INTERNAL | WRITE | Flag::Level6 as u64 | UNSYNCED,
         keys: Keys::FIRST,
-        handler: Handler::Write(delete_dumped),
-        ..DEFAULT
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::All, delete_dumped)
     },
 ];
 

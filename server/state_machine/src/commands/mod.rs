@@ -21,6 +21,7 @@ mod block_list;
 mod calls;
 mod categories;
 mod children;
+mod claims;
 mod client;
 mod client_clock;
 mod cluster;
@@ -83,6 +84,7 @@ mod open;
 pub(crate) mod pages;
 mod parse;
 mod placement;
+mod pop;
 mod prefix;
 mod pubsub;
 mod random;
@@ -132,16 +134,18 @@ pub use calls::{
 };
 pub(crate) use categories::is_container_category;
 pub use categories::{categories_of, category_names};
+pub use claims::{Change, Returns, Split};
 pub use command::{
-    Arity, Category, Command, DEFAULT, FanOut, Flag, Group, Handler, Noop, NoopReply, ReadHandler,
-    Timeout, WriteHandler,
+    Arity, Category, Command, FanOut, Group, Handler, Noop, NoopReply, ReadHandler, Timeout,
+    WriteHandler,
 };
+pub(crate) use command::{DEFAULT, Family};
 pub use context::{Counters, Published, ReadContext};
 pub(crate) use counters_mark::CountersMark;
 pub use cross_group::{
     GroupView, JointResult, JointStep, JointSteps, LocalGroups, PartCommand, Prediction, Progress,
-    Rehearsal, RehearsalSetup, ShardCalls, WaitingShard, finds_keys, is_listing, listed_head,
-    needs_whole_groups, reaches_any, reply_extent,
+    Rehearsal, RehearsalSetup, ShardCalls, TransactionStep, WaitingShard, finds_keys, is_listing,
+    listed_head, needs_whole_groups, reaches_any, reply_extent,
 };
 pub(crate) use cross_group::{
     carries_batch, finds_keys_to_read, needs_level_8, overwritten_keys, visit_batch_steps,
@@ -149,10 +153,13 @@ pub(crate) use cross_group::{
 pub(crate) use damage::CallPlace;
 pub use damage::{DamageWatch, FailedCall};
 pub use dump::restored_entry;
+pub(crate) use effects::EffectRule;
 pub use error::CommandError;
+pub(crate) use events::Event;
+pub use flags::Flag;
 pub use flush::check_flush_options;
 pub(crate) use follow::check_writable;
-pub use follow::put_restore;
+pub use follow::{follows_master, put_restore};
 pub use glob::matches as matches_pattern;
 pub use growth::{MemoryBudget, may_claim};
 pub use hyperloglog::self_test as self_test_sketches;
@@ -164,6 +171,7 @@ pub(crate) use migrate::NO_MIGRATE;
 pub use modules::{MODULE_VERSION, MODULES, write_modules};
 pub use node_command::NodeCommand;
 pub(crate) use not_served::{misplaced_key, not_served_of};
+pub(crate) use pages::Pages;
 pub use pages::{answer_read, damage_refusal};
 pub use parse::{int32, is_option};
 pub use registry::{
@@ -171,7 +179,7 @@ pub use registry::{
 };
 pub use reply_size::{ReplySize, ReplyTally, popped_bytes, returns_data};
 pub(crate) use script::LOOK_STEPS;
-pub use script::sharing::digest_of_dump;
+pub use script::sharing::{ScriptCall, digest_of_dump};
 pub use script::{
     Answers, FoundScripts, GivenAnswers, Listening, QUICK_STEPS, Question, RunningFunction,
     ScriptInput, ScriptObserver, ScriptView, Scripts, StepBudget, check_script_flush,
@@ -181,8 +189,11 @@ pub use script::{
 pub use share::{ListingLocks, Page, ScanRequest, scan_request};
 pub use shortage::Shortage;
 pub use sources::{SourceUse, Sources};
-pub use staging::{STAGE_PATCH, STAGE_PATCH_MISFIT, StageRequest, changes_stage};
-pub use steps::{carrier_of, step_replies};
+pub use staging::{
+    STAGE_PATCH, STAGE_PATCH_MISFIT, StageRequest, changes_stage, is_stage_commit, is_staged_key,
+};
+pub(crate) use steps::surrendered_prefixes;
+pub use steps::{arriving_prefixes, carrier_of, step_replies};
 pub(crate) use stream::idle::drained_stream;
 pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};

@@ -4,35 +4,34 @@ use bailiwick_authority::authority::GroupRecord;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::NodeId;
 
+use super::flags::KEEPS_KEYS;
 use super::parse;
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, DEFAULT, Flag, Outcome, ReadContext, WriteContext};
 
-const FLAGS: u32 = Flag::Internal as u32 | Flag::Write as u32 | Flag::Level6 as u32;
+const FLAGS: u64 = Flag::Internal as u64 | Flag::Write as u64 | Flag::Level6 as u64;
 
 pub(super) static COMMANDS: &[Command] = &[
     // key highest-known-number -> the number of the node with this key.
     Command {
         name: "_nodejoin",
         arity: 3,
-        flags: FLAGS,
-        handler: Handler::Write(join),
-        ..DEFAULT
+        flags: FLAGS | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, join)
     },
     // number -> OK, or the number of a group of which the node is a member.
     Command {
         name: "_nodeforget",
         arity: 2,
-        flags: FLAGS,
-        handler: Handler::Write(forget),
-        ..DEFAULT
+        flags: FLAGS | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, forget)
     },
     // number -> 1 if the node is a member of this group, which may be any; otherwise 0.
     Command {
         name: "_ismember",
         arity: 2,
-        flags: Flag::Internal as u32 | Flag::Readonly as u32 | Flag::Level7 as u32,
-        handler: Handler::Read(is_member),
-        ..DEFAULT
+        flags: Flag::Internal as u64 | Flag::Readonly as u64 | Flag::Level7 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, is_member)
     },
 ];
 

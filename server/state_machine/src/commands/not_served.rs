@@ -25,7 +25,7 @@ pub(crate) fn not_served_of(
 #[inline(never)]
 fn locked_key(authority: &Authority, command: &Command, args: Args<'_>) -> Option<NotServed> {
     if handles_locks(command)
-        || command.name == "_inspect"
+        || command.has(Flag::IgnoresLocks)
         || !command.is_write() && injected_bug::is_on(InjectedBug::LockedKeysRead)
     {
         return None;
@@ -54,7 +54,7 @@ pub(crate) fn misplaced_key(
     let not_served_at = |index| {
         let key = args.arg(index);
         // WATCH announces a write, and its states mean nothing to the home that the write would get.
-        let needs_home = || command.is_write() || command.name == "_watch";
+        let needs_home = || command.is_write() || command.has(Flag::NeedsHome);
         NotServed::of(authority.place(key))
             .or_else(|| authority.homeless(key).filter(|_| needs_home()))
     };

@@ -3,16 +3,18 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Expiry, NewValue};
 
+use super::Event;
 use super::decimal::Decimal;
+use super::flags::REPEATABLE;
 use super::flags::{DENYOOM, FAST, WRITE};
 use super::parse::integer;
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, StringRef,
-    WriteContext,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, StringRef, WriteContext,
 };
+use super::{Change, Family, Pages, Returns};
 use crate::commands::key_uses;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     flags: WRITE | DENYOOM | FAST,
     categories: Category::String as u32,
     keys: Keys::FIRST,
@@ -25,38 +27,42 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "incr",
         arity: 2,
+        flags: ROW.flags | REPEATABLE,
         summary: "Adds one to an integer, an absent key counting as 0.",
         syntax: "key",
-        handler: Handler::Write(incr),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        event: Event::InPlace("incrby"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, incr)
     },
     Command {
         name: "decr",
         arity: 2,
+        flags: ROW.flags | REPEATABLE,
         summary: "Subtracts one from an integer, an absent key counting as 0.",
         syntax: "key",
-        handler: Handler::Write(decr),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        event: Event::InPlace("incrby"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, decr)
     },
     Command {
         name: "incrby",
         arity: 3,
+        flags: ROW.flags | REPEATABLE,
         summary: "Adds to an integer, an absent key counting as 0.",
         syntax: "key increment",
-        handler: Handler::Write(incrby),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        event: Event::InPlace("incrby"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, incrby)
     },
     Command {
         name: "decrby",
         arity: 3,
+        flags: ROW.flags | REPEATABLE,
         summary: "Subtracts from an integer, an absent key counting as 0.",
         syntax: "key decrement",
-        handler: Handler::Write(decrby),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        event: Event::InPlace("incrby"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, decrby)
     },
     Command {
         name: "incrbyfloat",
@@ -64,9 +70,9 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.6.0",
         summary: "Adds to a decimal fraction, an absent key counting as 0.",
         syntax: "key increment",
-        handler: Handler::Write(incrbyfloat),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        event: Event::InPlace("incrbyfloat"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, incrbyfloat)
     },
 ];
 

@@ -9,9 +9,9 @@ use bailiwick_keyspace::{Entry, ValueRef};
 
 use super::flags::READONLY;
 use super::{
-    Category, Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome,
-    ReadContext,
+    Category, Command, CommandError, DEFAULT, Flag, Keys, NodeCommand, Outcome, ReadContext,
 };
+use super::{Family, Pages, Returns};
 use crate::commands::key_uses;
 
 /// Redis 7 shares objects for numbers below this, which entries below level 7 imitate.
@@ -35,12 +35,11 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     since: "2.2.3",
     complexity: "Depends on subcommand.",
     summary: "Looks at how a value is kept.",
-    subcommands: SUBCOMMANDS,
-    ..DEFAULT
+    ..DEFAULT.container(SUBCOMMANDS)
 }];
 
 /// A subcommand that inspects a key.
-const INSPECTION: Command = Command {
+const INSPECTION: Family = Family {
     arity: 3,
     flags: READONLY,
     categories: Category::Keyspace as u32,
@@ -59,46 +58,43 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "encoding",
         summary: "Names the representation in which a value is kept.",
-        handler: Handler::Read(encoding),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::INSPECT],
-        ..INSPECTION
+        ..INSPECTION.read(Returns::Short, Pages::None, encoding)
     },
     Command {
         name: "freq",
+        flags: INSPECTION.flags | Flag::NodeLocal as u64,
         since: "4.0.0",
         summary: "Tells how often a key has been accessed, on a logarithmic scale.",
-        handler: Handler::Read(freq),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::INSPECT],
-        ..INSPECTION
+        ..INSPECTION.read(Returns::Short, Pages::None, freq)
     },
     Command {
         name: "help",
         arity: 2,
-        flags: Flag::Loading as u32 | Flag::Stale as u32,
+        flags: Flag::Loading as u64 | Flag::Stale as u64,
         keys: Keys::None,
         since: "6.2.0",
         summary: "Lists the subcommands.",
         syntax: "",
-        handler: Handler::Node(NodeCommand::Help),
-        ..INSPECTION
+        ..INSPECTION.node(NodeCommand::Help)
     },
     Command {
         name: "idletime",
+        flags: INSPECTION.flags | Flag::NodeLocal as u64,
         summary: "Tells how many seconds ago a key was last accessed.",
-        handler: Handler::Read(idletime),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::INSPECT],
-        ..INSPECTION
+        ..INSPECTION.read(Returns::Short, Pages::None, idletime)
     },
     Command {
         name: "refcount",
         summary: "Tells the reference count that Redis would show for a value.",
-        handler: Handler::Read(refcount),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::INSPECT],
-        ..INSPECTION
+        ..INSPECTION.read(Returns::Short, Pages::None, refcount)
     },
 ];
 

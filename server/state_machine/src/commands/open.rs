@@ -8,18 +8,20 @@ use bailiwick_keyspace::Layout;
 
 use super::authority::{MALFORMED, carry_out, drain_locks, number};
 use super::cluster::SINCE;
+use super::flags::KEEPS_KEYS;
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::{
-    Category, Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext,
+    Category, Command, CommandError, DEFAULT, Flag, Group, Keys, Outcome, ReadContext,
     WriteContext, key_uses,
 };
+use super::{Change, Family, Pages, Returns};
 
 const NOT_OPEN: CommandError = CommandError::text(
     "ERR this key is not in an open prefix, so it has only one version; see PREFIX OWNER",
 );
 
-const STEP: Command = Command {
-    flags: WRITE | INTERNAL | Flag::Level6 as u32,
+const STEP: Family = Family {
+    flags: WRITE | INTERNAL | Flag::Level6 as u64,
     group: Group::Cluster,
     ..DEFAULT
 };
@@ -28,38 +30,36 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "versions",
         arity: 2,
-        flags: READONLY | Flag::Level6 as u32,
+        flags: READONLY | Flag::Level6 as u64,
         categories: Category::Keyspace as u32,
         keys: Keys::FIRST,
         since: SINCE,
         complexity: "O(N) where N is the number of versions",
         summary: "Lists the values that were written apart to a key of an open prefix, with a context.",
         syntax: "key",
-        handler: Handler::Read(|_, _, _| Err(NOT_OPEN)),
         key_uses: &[key_uses::READ],
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, |_, _, _| Err(NOT_OPEN))
     },
     // prefix record: replaces the previous version of the record.
     Command {
         name: "_open",
         arity: 3,
-        handler: Handler::Write(change),
-        ..STEP
+        flags: STEP.flags | Flag::Surrenders as u64,
+        ..STEP.write(Change::Any, Returns::Short, Pages::None, change)
     },
     // prefix version chunk: stores keys that will be served when the prefix is closed.
     Command {
         name: "_drain",
         arity: 4,
-        handler: Handler::Write(drain),
-        ..STEP
+        flags: STEP.flags | KEEPS_KEYS | Flag::BringsKeys as u64,
+        ..STEP.write(Change::Any, Returns::Short, Pages::None, drain)
     },
     // prefix -> its record; null if the group does not own the prefix.
     Command {
         name: "_opened",
         arity: 2,
-        flags: READONLY | INTERNAL | Flag::Level6 as u32,
-        handler: Handler::Read(opened),
-        ..STEP
+        flags: READONLY | INTERNAL | Flag::Level6 as u64,
+        ..STEP.read(Returns::Part, Pages::None, opened)
     },
 ];
 

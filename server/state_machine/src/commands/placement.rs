@@ -6,30 +6,37 @@ use bailiwick_keyspace::SlotRange;
 
 use super::authority::{group_at, number, parse_members};
 use super::command::Arity;
-use super::{Command, DEFAULT, Flag, Handler, Outcome, WriteContext, WriteHandler};
+use super::flags::{INTERNAL, KEEPS_KEYS, LEVEL_7, WRITE};
+use super::{Change, Pages, Returns};
+use super::{Command, DEFAULT, Outcome, WriteContext, WriteHandler};
 
 pub(super) static COMMANDS: &[Command] = &[
     // name rule node:disk... -> the number of the group.
-    row("_ruledgroup", -4, ruled_group),
+    row("_ruledgroup", -4, Change::Any, KEEPS_KEYS, ruled_group),
     // group rule [NX] -> OK. An empty rule is none; with NX, an existing one stays.
-    row("_rule", -3, rule),
+    row("_rule", -3, Change::Any, KEEPS_KEYS, rule),
     // prefix rule -> OK. An empty rule is none.
-    row("_spreadrule", 3, spread_rule),
+    row("_spreadrule", 3, Change::Removes, KEEPS_KEYS, spread_rule),
     // prefix first last -> OK. The ranges with these numbers stay where they are put.
-    row("_steer", 4, steer),
+    row("_steer", 4, Change::Removes, KEEPS_KEYS, steer),
     // node 0|1 -> OK.
-    row("_nodedrain", 3, drain),
+    row("_nodedrain", 3, Change::Any, KEEPS_KEYS, drain),
     // 0|1 -> OK.
-    row("_planpause", 2, pause),
+    row("_planpause", 2, Change::Any, KEEPS_KEYS, pause),
 ];
 
-pub(super) const fn row(name: &'static str, arity: Arity, handler: WriteHandler) -> Command {
+pub(super) const fn row(
+    name: &'static str,
+    arity: Arity,
+    change: Change,
+    flags: u64,
+    handler: WriteHandler,
+) -> Command {
     Command {
         name,
         arity,
-        flags: Flag::Internal as u32 | Flag::Write as u32 | Flag::Level7 as u32,
-        handler: Handler::Write(handler),
-        ..DEFAULT
+        flags: INTERNAL | WRITE | LEVEL_7 | flags,
+        ..DEFAULT.write(change, Returns::Short, Pages::None, handler)
     }
 }
 

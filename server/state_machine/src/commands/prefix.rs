@@ -3,9 +3,10 @@
 //! This module only has the rows; the `node` module runs these commands. PREFIX does not exist in
 //! Redis.
 
+use super::Family;
 use super::cluster::{CHANGES_GROUP, SINCE};
 use super::flags::ANYTIME;
-use super::{Command, DEFAULT, Flag, Group, Handler, NodeCommand};
+use super::{Command, DEFAULT, Flag, Group, NodeCommand};
 
 pub(super) static COMMANDS: &[Command] = &[Command {
     name: "prefix",
@@ -14,12 +15,11 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     since: SINCE,
     complexity: "Depends on subcommand.",
     summary: "Reports on prefixes and the groups that own them, and changes that.",
-    subcommands: SUBCOMMANDS,
-    ..DEFAULT
+    ..DEFAULT.container(SUBCOMMANDS)
 }];
 
 /// Common fields of all subcommands.
-const SUB: Command = Command {
+const SUB: Family = Family {
     flags: ANYTIME,
     group: Group::Cluster,
     since: SINCE,
@@ -31,24 +31,22 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "advise",
         arity: -2,
-        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::Level7 as u64,
         complexity: "O(N) where N is the number of prefixes and children in use",
         summary: "Counts requests on all nodes for a while, and tells which prefixes to move or gather.",
         syntax: "[under] [SECONDS seconds] [COUNT count]",
-        handler: Handler::Node(NodeCommand::PrefixAdvise),
         tips: &["nondeterministic_output"],
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixAdvise)
     },
     Command {
         name: "check",
         arity: 3,
-        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::Level7 as u64,
         complexity: "O(N) where N is the number of nodes",
         summary: "Lists the nodes that hold keys of a prefix, or may still have them in old files.",
         syntax: "prefix",
-        handler: Handler::Node(NodeCommand::PrefixCheck),
         tips: &["nondeterministic_output"],
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixCheck)
     },
     Command {
         name: "create",
@@ -64,8 +62,7 @@ static SUBCOMMANDS: &[Command] = &[
                  [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] \
                  [FEED stream [MAXLEN count] [MAXBYTES size] [VALUES [bytes]]] [MAXMEMORY size] \
                  [MAXMEMORY-POLICY policy] [MAXOPS rate] [STORE tier] [MAXDISK size] [LITERAL]",
-        handler: Handler::Node(NodeCommand::PrefixCreate),
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixCreate)
     },
     Command {
         name: "drop",
@@ -74,15 +71,13 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of keys with the prefix",
         summary: "Makes a prefix a part of its parent prefix again, with its keys.",
         syntax: "prefix [CONFLICTS rule]",
-        handler: Handler::Node(NodeCommand::PrefixDrop),
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixDrop)
     },
     Command {
         name: "help",
         arity: 2,
         summary: "Lists the subcommands.",
-        handler: Handler::Node(NodeCommand::Help),
-        ..SUB
+        ..SUB.node(NodeCommand::Help)
     },
     Command {
         name: "info",
@@ -90,9 +85,8 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of prefixes directly below it",
         summary: "Reports on a prefix: owner, parent, children, size, and how far a move is.",
         syntax: "prefix",
-        handler: Handler::Node(NodeCommand::PrefixInfo),
         tips: &["nondeterministic_output"],
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixInfo)
     },
     Command {
         name: "list",
@@ -100,9 +94,8 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of prefixes listed",
         summary: "Lists prefixes with their owners, or those that begin with some bytes.",
         syntax: "[under] [CURSOR cursor] [COUNT count]",
-        handler: Handler::Node(NodeCommand::PrefixList),
         tips: &["nondeterministic_output"],
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixList)
     },
     Command {
         name: "move",
@@ -113,38 +106,34 @@ static SUBCOMMANDS: &[Command] = &[
         syntax: "prefix [SLOTS slots] <GROUP group | OPEN> [NODES node-id [node-id ...] | REGIONS region \
                  [region ...]] [COPIES copies] [READ quorum] [WRITE quorum] \
                  [CONFLICTS rule]",
-        handler: Handler::Node(NodeCommand::PrefixMove),
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixMove)
     },
     Command {
         name: "owner",
         arity: 3,
         summary: "Tells which prefix decides about a key, and which group owns it.",
         syntax: "name",
-        handler: Handler::Node(NodeCommand::PrefixOwner),
         tips: &["nondeterministic_output"],
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixOwner)
     },
     Command {
         name: "policies",
         arity: -2,
-        flags: ANYTIME | Flag::Level7 as u32,
+        flags: ANYTIME | Flag::Level7 as u64,
         complexity: "O(N) where N is the number of prefixes listed",
         summary: "Lists the prefixes that have rules, or those of them that begin with some bytes.",
         syntax: "[under]",
-        handler: Handler::Node(NodeCommand::PrefixPolicies),
         tips: &["nondeterministic_output"],
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixPolicies)
     },
     Command {
         name: "purge",
         arity: 3,
-        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        flags: CHANGES_GROUP | Flag::Level7 as u64,
         complexity: "O(N) where N is the number of keys in the cluster",
         summary: "Removes what old files of all nodes still have of moved or deleted keys.",
         syntax: "prefix",
-        handler: Handler::Node(NodeCommand::PrefixPurge),
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixPurge)
     },
     Command {
         name: "reclaim",
@@ -153,8 +142,7 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of prefixes below it",
         summary: "Takes a prefix back from a group that is lost for good; without FORCE, tells what is lost.",
         syntax: "prefix [FORCE]",
-        handler: Handler::Node(NodeCommand::PrefixReclaim),
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixReclaim)
     },
     Command {
         name: "set",
@@ -169,16 +157,14 @@ static SUBCOMMANDS: &[Command] = &[
                  EACH delimiter | FOLLOW seconds | FEED stream [MAXLEN count] [MAXBYTES size] [VALUES [bytes]] | \
                  MAXMEMORY size | MAXMEMORY-POLICY policy | MAXOPS rate | STORE tier | MAXDISK size> \
                  [option [option ...]]",
-        handler: Handler::Node(NodeCommand::PrefixSet),
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixSet)
     },
     Command {
         name: "stats",
         arity: 2,
         complexity: "O(N) where N is the number of prefixes listed",
         summary: "Reports the requests and bytes of this node's clients for each prefix.",
-        handler: Handler::Node(NodeCommand::PrefixStats),
         tips: &["nondeterministic_output"],
-        ..SUB
+        ..SUB.node(NodeCommand::PrefixStats)
     },
 ];

@@ -3,12 +3,12 @@
 //! This module only has the rows; the `node` module runs these commands.
 
 use super::flags::{ANYTIME, FAST};
-use super::{Command, DEFAULT, Flag, Group, Handler, Keys, NodeCommand};
+use super::{Command, DEFAULT, Flag, Group, Keys, NodeCommand};
 use crate::commands::key_uses;
 
-const PUBSUB: u32 = Flag::Pubsub as u32 | ANYTIME;
-const SUBSCRIBES: u32 = Flag::Noscript as u32 | PUBSUB;
-const PUBLISHES: u32 = FAST | PUBSUB;
+const PUBSUB: u64 = Flag::Pubsub as u64 | ANYTIME;
+const SUBSCRIBES: u64 = Flag::Noscript as u64 | PUBSUB;
+const PUBLISHES: u64 = FAST | PUBSUB;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -20,8 +20,7 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         summary: "Listens to channels.",
         syntax: "channel [channel ...]",
-        handler: Handler::Node(NodeCommand::Subscribe),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Subscribe)
     },
     Command {
         name: "unsubscribe",
@@ -32,8 +31,7 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         summary: "Stops listening to channels, or to all.",
         syntax: "[channel [channel ...]]",
-        handler: Handler::Node(NodeCommand::Unsubscribe),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Unsubscribe)
     },
     Command {
         name: "psubscribe",
@@ -44,8 +42,7 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of patterns",
         summary: "Listens to all channels that match patterns.",
         syntax: "pattern [pattern ...]",
-        handler: Handler::Node(NodeCommand::Psubscribe),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Psubscribe)
     },
     Command {
         name: "punsubscribe",
@@ -56,8 +53,7 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of patterns",
         summary: "Stops listening to patterns, or to all.",
         syntax: "[pattern [pattern ...]]",
-        handler: Handler::Node(NodeCommand::Punsubscribe),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Punsubscribe)
     },
     Command {
         name: "ssubscribe",
@@ -69,9 +65,8 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         summary: "Listens to shard channels.",
         syntax: "shardchannel [shardchannel ...]",
-        handler: Handler::Node(NodeCommand::Ssubscribe),
         key_uses: &[key_uses::CHANNEL],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Ssubscribe)
     },
     Command {
         name: "sunsubscribe",
@@ -83,35 +78,32 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         summary: "Stops listening to shard channels, or to all.",
         syntax: "[shardchannel [shardchannel ...]]",
-        handler: Handler::Node(NodeCommand::Sunsubscribe),
         key_uses: &[key_uses::CHANNEL],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Sunsubscribe)
     },
     Command {
         name: "publish",
         arity: 3,
-        flags: PUBLISHES,
+        flags: PUBLISHES | Flag::Publishes as u64,
         group: Group::Pubsub,
         since: "2.0.0",
         complexity: "O(N+M) where N is the number of receivers and M the number of patterns",
         summary: "Sends a message to a channel, and counts who receives it on this node.",
         syntax: "channel message",
-        handler: Handler::Node(NodeCommand::Publish),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Publish)
     },
     Command {
         name: "spublish",
         arity: 3,
-        flags: PUBLISHES,
+        flags: PUBLISHES | Flag::Publishes as u64,
         keys: Keys::FIRST,
         group: Group::Pubsub,
         since: "7.0.0",
         complexity: "O(N) where N is the number of receivers",
         summary: "Sends a message to a shard channel, and counts who receives it on this node.",
         syntax: "shardchannel message",
-        handler: Handler::Node(NodeCommand::Spublish),
         key_uses: &[key_uses::CHANNEL],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Spublish)
     },
     Command {
         name: "pubsub",
@@ -120,8 +112,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.8.0",
         complexity: "Depends on subcommand.",
         summary: "Tells who listens on this node.",
-        subcommands: SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(SUBCOMMANDS)
     },
 ];
 
@@ -136,8 +127,7 @@ static SUBCOMMANDS: &[Command] = &[
         summary: "Lists the channels that have subscribers.",
         syntax: "[pattern]",
         parent: "pubsub",
-        handler: Handler::Node(NodeCommand::PubsubChannels),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::PubsubChannels)
     },
     Command {
         name: "help",
@@ -147,8 +137,7 @@ static SUBCOMMANDS: &[Command] = &[
         since: "6.2.0",
         summary: "Lists the subcommands.",
         parent: "pubsub",
-        handler: Handler::Node(NodeCommand::Help),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Help)
     },
     Command {
         name: "numpat",
@@ -158,8 +147,7 @@ static SUBCOMMANDS: &[Command] = &[
         since: "2.8.0",
         summary: "Counts the patterns that have subscribers.",
         parent: "pubsub",
-        handler: Handler::Node(NodeCommand::PubsubNumpat),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::PubsubNumpat)
     },
     Command {
         name: "numsub",
@@ -171,8 +159,7 @@ static SUBCOMMANDS: &[Command] = &[
         summary: "Counts the subscribers of channels.",
         syntax: "[channel [channel ...]]",
         parent: "pubsub",
-        handler: Handler::Node(NodeCommand::PubsubNumsub),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::PubsubNumsub)
     },
     Command {
         name: "shardchannels",
@@ -184,8 +171,7 @@ static SUBCOMMANDS: &[Command] = &[
         summary: "Lists the shard channels that have subscribers.",
         syntax: "[pattern]",
         parent: "pubsub",
-        handler: Handler::Node(NodeCommand::PubsubShardchannels),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::PubsubShardchannels)
     },
     Command {
         name: "shardnumsub",
@@ -197,7 +183,6 @@ static SUBCOMMANDS: &[Command] = &[
         summary: "Counts the subscribers of shard channels.",
         syntax: "[shardchannel [shardchannel ...]]",
         parent: "pubsub",
-        handler: Handler::Node(NodeCommand::PubsubShardnumsub),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::PubsubShardnumsub)
     },
 ];

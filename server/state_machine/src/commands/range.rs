@@ -6,15 +6,17 @@ use std::ops::Range;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Expiry, NewValue, RawString};
 
+use super::flags::{CLAIMS, REPEATABLE};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
 use super::parse::integer;
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Outcome, ReadContext,
-    StringRef, WriteContext, check_string_len,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, ReadContext, StringRef,
+    WriteContext, check_string_len,
 };
+use super::{Change, Family, Pages, Returns};
 use crate::commands::key_uses;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::String as u32,
     keys: Keys::FIRST,
     group: Group::String,
@@ -26,14 +28,13 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "append",
         arity: 3,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         since: "2.0.0",
         complexity: "O(1) on average, as the string keeps room to grow.",
         summary: "Adds bytes to the end of a string, which is created if need be.",
         syntax: "key value",
-        handler: Handler::Write(append),
         key_uses: &[key_uses::EXTEND],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, append)
     },
     Command {
         name: "strlen",
@@ -42,21 +43,19 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "2.2.0",
         summary: "Tells how many bytes a string has.",
         syntax: "key",
-        handler: Handler::Read(strlen),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, strlen)
     },
     Command {
         name: "setrange",
         arity: 4,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE | CLAIMS,
         since: "2.2.0",
         complexity: "O(M), M being the length of the value, plus zeros that have to be filled in.",
         summary: "Overwrites a part of a string, which is filled up with zero bytes if too short.",
         syntax: "key offset value",
-        handler: Handler::Write(setrange),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, setrange)
     },
     Command {
         name: "getrange",
@@ -66,9 +65,8 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the length of the reply.",
         summary: "Replies with the part of a string between two offsets, both included.",
         syntax: "key start end",
-        handler: Handler::Read(getrange),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::None, getrange)
     },
     Command {
         name: "substr",
@@ -77,9 +75,8 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the length of the reply.",
         summary: "The former name of GETRANGE.",
         syntax: "key start end",
-        handler: Handler::Read(getrange),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::None, getrange)
     },
 ];
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use bailiwick_frame::Args;
 
-use super::{Command, CommandError, FanOut, Flag, Handler, Timeout};
+use super::{Command, CommandError, FanOut, Flag, Handler, Split, Timeout};
 
 /// The tables of the modules, in the order in which COMMAND lists them.
 static TABLES: &[&[Command]] = &[
@@ -114,6 +114,21 @@ static TABLES: &[&[Command]] = &[
     super::block::COMMANDS,
     super::supplied::COMMANDS,
 ];
+
+// A command with several keys does not compile unless its row has `split`.
+const _: () = {
+    let (mut table, mut at) = (0, 0);
+    while table < TABLES.len() {
+        let row = &TABLES[table][at];
+        let is_of_clients =
+            row.flags & Flag::Internal as u64 == 0 && !matches!(row.handler, Handler::Node(_));
+        if is_of_clients && row.keys.may_be_several() && matches!(row.split, Split::OneKey) {
+            panic!("{}", row.name);
+        }
+        at = (at + 1) % TABLES[table].len();
+        table += (at == 0) as usize;
+    }
+};
 
 /// Maximum length of the arguments repeated in the error about an unknown command.
 const UNKNOWN_ARGS_MAX_BYTES: usize = 128;

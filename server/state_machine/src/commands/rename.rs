@@ -7,13 +7,15 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Elements, Entry};
 
+use super::EffectRule;
+use super::Event;
+use super::flags::{CLAIMS, COPIES, CROSSES_DATABASES, MOVES, REPEATABLE};
 use super::flags::{DENYOOM, FAST, WRITE};
 use super::key_change::ChangeKind;
 use super::memory_usage::estimate;
 use super::parse;
-use super::{
-    Category, Command, CommandError, DEFAULT, Handler, Keys, Outcome, WriteContext, is_option,
-};
+use super::{Category, Command, CommandError, DEFAULT, Keys, Outcome, WriteContext, is_option};
+use super::{Change, Pages, Returns, Split};
 use crate::commands::key_uses;
 
 const SAME_OBJECT: CommandError =
@@ -33,52 +35,57 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "rename",
         arity: 3,
-        flags: WRITE,
+        flags: WRITE | REPEATABLE | MOVES | COPIES,
         categories: KEYSPACE,
         keys: SOURCE_AND_TARGET,
         summary: "Gives a key another name, replacing what had that name.",
         syntax: "key newkey",
-        handler: Handler::Write(rename),
         key_uses: &[key_uses::REMOVE, key_uses::OVERWRITE],
-        ..DEFAULT
+        event: Event::Renames("rename_from", "rename_to"),
+        split: Split::Never,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, rename)
     },
     Command {
         name: "renamenx",
         arity: 3,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE | MOVES | COPIES,
         categories: KEYSPACE,
         keys: SOURCE_AND_TARGET,
         summary: "Gives a key another name unless that name is taken.",
         syntax: "key newkey",
-        handler: Handler::Write(renamenx),
         key_uses: &[key_uses::REMOVE, key_uses::INSERT],
-        ..DEFAULT
+        event: Event::Renames("rename_from", "rename_to"),
+        split: Split::Never,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, renamenx)
     },
     Command {
         name: "copy",
         arity: -3,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS | COPIES | CROSSES_DATABASES,
         categories: KEYSPACE,
         keys: SOURCE_AND_TARGET,
         since: "6.2.0",
         complexity: "O(N) where N is the size of the value",
         summary: "Copies a key's value and expiry to another key.",
         syntax: "source destination [DB destination-db] [REPLACE]",
-        handler: Handler::Write(copy),
         key_uses: &[key_uses::READ, key_uses::OVERWRITE],
-        ..DEFAULT
+        effects: EffectRule::COPY,
+        event: Event::Replaces("copy_to"),
+        split: Split::Never,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, copy)
     },
     Command {
         name: "move",
         arity: 3,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | CROSSES_DATABASES,
         categories: KEYSPACE,
         keys: Keys::FIRST,
         summary: "Moves a key to another database unless it exists there.",
         syntax: "key db",
-        handler: Handler::Write(move_key),
         key_uses: &[key_uses::CHANGE],
-        ..DEFAULT
+        effects: EffectRule::MOVE,
+        event: Event::Renames("move_from", "move_to"),
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, move_key)
     },
 ];
 

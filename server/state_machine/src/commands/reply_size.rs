@@ -13,11 +13,11 @@ use bailiwick_keyspace::{
 };
 
 use super::list::{outermost, span};
-use super::list_move::ListMultiPop;
-use super::parse::{integer, non_negative};
-use super::sorted_set::remove::{End, SortedSetMultiPop};
+use super::pages::counted_fields;
+use super::parse::integer;
+use super::pop::Pop;
 use super::stream::read::ReadRequest;
-use super::{Command, Keys, is_option};
+use super::{Command, Group, Keys, Returns, is_option};
 
 /// Room for the header of an element, and for a score or an ID.
 const FRAMING_BYTES: usize = 64;
@@ -50,27 +50,16 @@ pub struct ReplyTally<'a> {
     has_changed_any: bool,
 }
 
-/// The elements that a request pops.
-struct Pop {
-    type_name: &'static str,
-    from: list::End,
-    count: u64,
-}
-
 /// Whether this is a write whose reply has stored data, and so may be of any length. From level 9
 /// the result is part of how entries execute.
 #[must_use]
 #[inline]
 pub fn returns_data(command: &Command, args: Args<'_>) -> bool {
-    match command.name {
-        "set" => (3..args.len()).any(|at| is_option(args, at, "get")),
-        "getdel" | "getset" | "getex" | "hgetdel" | "hgetex" | "json.arrpop" | "spop" => true,
-        "lpop" | "rpop" | "lmpop" | "lmove" | "rpoplpush" => true,
-        "blpop" | "brpop" | "blmpop" | "blmove" | "brpoplpush" => true,
-        "zpopmin" | "zpopmax" | "zmpop" | "bzpopmin" | "bzpopmax" | "bzmpop" => true,
-        "xreadgroup" | "xclaim" | "xautoclaim" => true,
-        _ => command.runs_script() && command.is_write() && command.keys != Keys::None,
-    }
+    command.is_write()
+        && !matches!(
+            command.returns_for(args),
+            Returns::Short | Returns::Carried | Returns::Delivered
+        )
 }
 
 impl<'a> ReplyTally<'a> {
@@ -113,12 +102,14 @@ impl<'a> ReplyTally<'a> {
 /// Returns what a key with this entry adds to the reply of a request, after earlier requests have
 /// popped so many of its elements.
 fn reply_size(entry: &Entry, command: &Command, args: Args<'_>, popped: usize) -> ReplySize {
+    let returns = command.returns_for(args);
     let entry = match entry.cold_value().map(|it| (it.outcome(), it.locator())) {
+        _ if returns == Returns::Short => return ReplySize::default(),
         None => entry,
         Some((Some(Ok(loaded)), _)) => loaded,
         Some((_, locator)) => {
             let bytes = locator.bytes as usize;
-            let is_whole = entry.type_name() == "string" && returns_string(command);
+            let is_whole = entry.type_name() == "string" && returns == Returns::String;
             let value_bytes = bytes.saturating_sub(entry.key().len() + FRAMING_BYTES);
             return ReplySize {
                 least_bytes: usize::from(is_whole) * value_bytes,
@@ -128,31 +119,33 @@ fn reply_size(entry: &Entry, command: &Command, args: Args<'_>, popped: usize) -
     };
     let value = entry.value();
     let Some(elements) = value.elements() else {
-        return string_size(entry, command);
+        return string_size(entry, returns);
     };
     let (len, whole_bytes) = (elements.len(), entry.loaded_bytes());
     let each_bytes = whole_bytes / len.max(1);
-    if let Some(pop) = Pop::of(command.name, args) {
-        if pop.type_name != entry.type_name() {
-            return ReplySize::default();
-        }
-        return pop.size(entry, elements, popped);
+    if let Some(pop) = Pop::of(command, args) {
+        return match (pop.of, entry.type_name()) {
+            (Group::List, "list") | (Group::Set, "set") | (Group::SortedSet, "zset") => {
+                pop.size(entry, elements, popped)
+            }
+            _ => ReplySize::default(),
+        };
     }
     if whole_bytes >= GUESSED_BYTES
-        && let Some(bytes) = selected_bytes(entry, command, args, each_bytes)
+        && let Some(bytes) = selected_bytes(entry, returns, args, each_bytes)
     {
         return ReplySize::at_least(bytes);
     }
     let number = |at| integer(args.get(at)?).ok();
-    let count = match command.name {
-        "lrange" if entry.type_name() == "list" => {
+    let count = match returns {
+        Returns::Range if entry.type_name() == "list" => {
             let (start, count) = span(number(2).unwrap_or(0), number(3).unwrap_or(0), len);
             return size_of_ranks(entry, elements, start..start + count, each_bytes);
         }
-        "hgetall" | "smembers" if whole_bytes >= GUESSED_BYTES => {
+        Returns::All if whole_bytes >= GUESSED_BYTES => {
             return size_of_ranks(entry, elements, 0..len, each_bytes);
         }
-        "hgetall" | "hvals" | "smembers" | "dump" => return ReplySize::guess(whole_bytes),
+        Returns::All | Returns::Whole => return ReplySize::guess(whole_bytes),
         // One element of a document or a sketch may be all of it.
         _ if !matches!(
             entry.type_name(),
@@ -161,7 +154,8 @@ fn reply_size(entry: &Entry, command: &Command, args: Args<'_>, popped: usize) -
         {
             return ReplySize::guess(whole_bytes.min(GUESSED_BYTES));
         }
-        "hgetdel" | "hgetex" | "hmget" | "xclaim" => args.len().saturating_sub(4),
+        Returns::Named => args.len() - 2,
+        Returns::Fields => counted_fields(args, 1).count(),
         _ => (1..args.len())
             .find(|at| is_option(args, *at, "count"))
             .and_then(|at| usize::try_from(number(at + 1)?).ok())
@@ -180,7 +174,7 @@ pub fn popped_bytes(
     args: Args<'_>,
     now_ms: impl Fn() -> i64,
 ) -> Option<usize> {
-    Pop::of(command.name, args).filter(|it| it.count > 1)?;
+    Pop::of(command, args).filter(|it| it.count > 1)?;
     let mut keys = command.keys.indexes(args);
     let entry = keys.find_map(|at| {
         let entry = keyspace.entry(database, args.get(at)?);
@@ -206,40 +200,30 @@ impl ReplySize {
     }
 }
 
-fn returns_string(command: &Command) -> bool {
-    matches!(
-        command.name,
-        "get" | "mget" | "getdel" | "getset" | "getex" | "set"
-    )
-}
-
 /// Returns the size of the fields or new stream entries that a request names; `None` for other
 /// requests, and for streams with pages. Fields on disk are taken to be of average size.
 fn selected_bytes(
     entry: &Entry,
-    command: &Command,
+    returns: Returns,
     args: Args<'_>,
     each_bytes: usize,
 ) -> Option<usize> {
     let ValueRef::Object(object) = entry.value() else {
         return None;
     };
-    match (command.name, object) {
-        ("hgetdel" | "hgetex" | "hmget", ObjectRef::Hash(hash)) => {
-            let first = match command.name {
-                "hmget" => 2,
-                _ => (2..args.len()).find(|at| is_option(args, *at, "fields"))? + 2,
-            };
-            let names = args.iter().skip(first);
-            Some(match entry.is_paged() {
-                true => each_bytes * names.count().min(entry.value().elements()?.len()),
-                false => names
-                    .filter_map(|it| hash.head(it))
-                    .map(|it| it.value_len)
-                    .sum(),
-            })
-        }
-        ("xreadgroup", ObjectRef::Stream(stream)) if !entry.is_paged() => {
+    let names = match returns {
+        Returns::Named => Vec::from_iter(args.iter().skip(2)),
+        _ => Vec::from_iter(counted_fields(args, 1)),
+    };
+    match (returns, object) {
+        (Returns::Named | Returns::Fields, ObjectRef::Hash(hash)) => Some(match entry.is_paged() {
+            true => each_bytes * names.len().min(entry.value().elements()?.len()),
+            false => names
+                .iter()
+                .filter_map(|it| Some(hash.head(it)?.value_len))
+                .sum(),
+        }),
+        (Returns::NewEntries, ObjectRef::Stream(stream)) if !entry.is_paged() => {
             undelivered_bytes(entry.key(), stream, args)
         }
         _ => None,
@@ -263,15 +247,15 @@ fn undelivered_bytes(key: &[u8], stream: &Stream, args: Args<'_>) -> Option<usiz
     )
 }
 
-fn string_size(entry: &Entry, command: &Command) -> ReplySize {
+fn string_size(entry: &Entry, returns: Returns) -> ReplySize {
     let bytes = match entry.value() {
         ValueRef::Object(it) => it.as_string().map_or(0, |it| it.len()),
         ValueRef::String(it) => it.len(),
         ValueRef::Int(_) => 0,
     };
-    match command.name {
-        _ if returns_string(command) => ReplySize::at_least(bytes),
-        _ if command.runs_script() || command.name == "dump" => ReplySize::guess(bytes),
+    match returns {
+        Returns::String => ReplySize::at_least(bytes),
+        Returns::Script | Returns::Whole => ReplySize::guess(bytes),
         _ => ReplySize::default(),
     }
 }
@@ -325,40 +309,5 @@ impl Pop {
             size.likely_bytes = size.likely_bytes.max(size.least_bytes);
         }
         size
-    }
-
-    fn of(name: &str, args: Args<'_>) -> Option<Self> {
-        use list::End::{Back, Front};
-        let count = || args.get(2).map_or(Some(1), |it| non_negative(it).ok());
-        let (type_name, from, count) = match name {
-            "lpop" => ("list", Front, count()?),
-            "rpop" => ("list", Back, count()?),
-            "blpop" => ("list", Front, 1),
-            "lmove" | "blmove" if is_option(args, 3, "left") => ("list", Front, 1),
-            "brpop" | "lmove" | "blmove" | "rpoplpush" | "brpoplpush" => ("list", Back, 1),
-            // The first members in hash order are a random sample.
-            "spop" => ("set", Front, count()?),
-            "zpopmin" => ("zset", Front, count()?),
-            "zpopmax" => ("zset", Back, count()?),
-            "bzpopmin" => ("zset", Front, 1),
-            "bzpopmax" => ("zset", Back, 1),
-            "lmpop" | "blmpop" => {
-                let pop = ListMultiPop::parse(args, 1 + usize::from(name == "blmpop")).ok()?;
-                ("list", pop.from, pop.count)
-            }
-            "zmpop" | "bzmpop" => {
-                let pop = SortedSetMultiPop::parse(args, 1 + usize::from(name == "bzmpop")).ok()?;
-                match pop.end {
-                    End::Lowest => ("zset", Front, pop.count as u64),
-                    End::Highest => ("zset", Back, pop.count as u64),
-                }
-            }
-            _ => return None,
-        };
-        Some(Self {
-            type_name,
-            from,
-            count,
-        })
     }
 }

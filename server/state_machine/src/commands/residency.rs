@@ -3,25 +3,25 @@
 use bailiwick_frame::{Args, Encoder};
 
 use super::authority::number;
+use super::flags::KEEPS_KEYS;
 use super::flags::{INTERNAL, READONLY, WRITE};
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, DEFAULT, Flag, Outcome, ReadContext, WriteContext};
 
 pub(super) static COMMANDS: &[Command] = &[
     // error -> that error: it stands in the log for a request that must not be there.
     Command {
         name: "_refused",
         arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level7 as u32,
-        handler: Handler::Read(refused),
-        ..DEFAULT
+        flags: INTERNAL | READONLY | Flag::Level7 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, refused)
     },
     // prefix stamp -> OK. All members have purged their files of this residue.
     Command {
         name: "_purged",
         arity: 3,
-        flags: INTERNAL | WRITE | Flag::Level7 as u32,
-        handler: Handler::Write(purged),
-        ..DEFAULT
+        flags: INTERNAL | WRITE | Flag::Level7 as u64 | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, purged)
     },
 ];
 

@@ -2,20 +2,20 @@
 //!
 //! This module only has the rows; the `node` module runs these commands.
 
+use super::Family;
 use super::flags::{ADMIN, ANYTIME, FAST, READONLY, UNSCRIPTED};
-use super::{Category, Command, DEFAULT, Flag, Group, Handler, NodeCommand};
+use super::{Category, Command, DEFAULT, Flag, Group, NodeCommand};
 
 /// Common fields of this command's two names.
-const REPLICAOF: Command = Command {
+const REPLICAOF: Family = Family {
     arity: -3,
-    flags: Flag::Admin as u32
-        | Flag::Noscript as u32
-        | Flag::Stale as u32
-        | Flag::NoAsyncLoading as u32,
+    flags: Flag::Admin as u64
+        | Flag::Noscript as u64
+        | Flag::Stale as u64
+        | Flag::NoAsyncLoading as u64,
     group: Group::Server,
     summary: "Follows a Redis server, or ends that. A member of the node's group is made its leader.",
     syntax: "<host port | CLUSTER address | NO ONE> [FORCE]",
-    handler: Handler::Node(NodeCommand::Replicaof),
     ..DEFAULT
 };
 
@@ -28,13 +28,12 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Server,
         summary: "Reports on the server, in sections.",
         syntax: "[section [section ...]]",
-        handler: Handler::Node(NodeCommand::Info),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Info)
     },
     Command {
         name: "module",
@@ -43,31 +42,7 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "4.0.0",
         complexity: "Depends on subcommand.",
         summary: "Tells of Redis's modules, which cannot be loaded.",
-        subcommands: &[
-            Command {
-                name: "help",
-                arity: 2,
-                flags: ANYTIME,
-                group: Group::Server,
-                since: "5.0.0",
-                summary: "Lists the subcommands.",
-                parent: "module",
-                handler: Handler::Node(NodeCommand::Help),
-                ..DEFAULT
-            },
-            Command {
-                name: "list",
-                arity: 2,
-                flags: Flag::Admin as u32 | Flag::Noscript as u32,
-                group: Group::Server,
-                since: "4.0.0",
-                summary: "Lists the modules of Redis whose commands are built in.",
-                parent: "module",
-                handler: Handler::Node(NodeCommand::ModuleList),
-                ..DEFAULT
-            },
-        ],
-        ..DEFAULT
+        ..DEFAULT.container(MODULE_SUBCOMMANDS)
     },
     Command {
         name: "time",
@@ -75,9 +50,8 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Server,
         since: "2.6.0",
         summary: "Tells the server's time in seconds and microseconds.",
-        handler: Handler::Node(NodeCommand::Time),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Time)
     },
     Command {
         name: "lastsave",
@@ -85,86 +59,78 @@ pub(super) static COMMANDS: &[Command] = &[
         categories: Category::Admin as u32 | Category::Dangerous as u32,
         group: Group::Server,
         summary: "Tells when the last checkpoint was written.",
-        handler: Handler::Node(NodeCommand::Lastsave),
         tips: &["nondeterministic_output"],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Lastsave)
     },
     Command {
         name: "save",
-        flags: Flag::Admin as u32
-            | Flag::Noscript as u32
-            | Flag::NoAsyncLoading as u32
-            | Flag::NoMulti as u32,
+        flags: Flag::Admin as u64
+            | Flag::Noscript as u64
+            | Flag::NoAsyncLoading as u64
+            | Flag::NoMulti as u64,
         group: Group::Server,
         complexity: "O(N) where N is the number of keys",
         summary: "Writes a checkpoint and waits for it.",
-        handler: Handler::Node(NodeCommand::Save),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Save)
     },
     Command {
         name: "bgsave",
         arity: -1,
-        flags: Flag::Admin as u32 | Flag::Noscript as u32 | Flag::NoAsyncLoading as u32,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoAsyncLoading as u64,
         group: Group::Server,
         summary: "Writes a checkpoint while commands go on.",
         syntax: "[SCHEDULE]",
-        handler: Handler::Node(NodeCommand::Bgsave),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Bgsave)
     },
     Command {
         name: "bgrewriteaof",
-        flags: Flag::Admin as u32 | Flag::Noscript as u32 | Flag::NoAsyncLoading as u32,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoAsyncLoading as u64,
         group: Group::Server,
         summary: "Shortens the log to what the latest state needs.",
-        handler: Handler::Node(NodeCommand::Bgrewriteaof),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Bgrewriteaof)
     },
     Command {
         name: "sync",
-        flags: Flag::Admin as u32
-            | Flag::Noscript as u32
-            | Flag::NoAsyncLoading as u32
-            | Flag::NoMulti as u32,
+        flags: Flag::Admin as u64
+            | Flag::Noscript as u64
+            | Flag::NoAsyncLoading as u64
+            | Flag::NoMulti as u64,
         group: Group::Server,
         complexity: "O(N) where N is the number of keys",
         summary: "Sends all keys as an RDB file, and then their changes.",
-        handler: Handler::Node(NodeCommand::Sync),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Sync)
     },
     Command {
         name: "psync",
         arity: -3,
-        flags: Flag::Admin as u32
-            | Flag::Noscript as u32
-            | Flag::NoAsyncLoading as u32
-            | Flag::NoMulti as u32,
+        flags: Flag::Admin as u64
+            | Flag::Noscript as u64
+            | Flag::NoAsyncLoading as u64
+            | Flag::NoMulti as u64,
         group: Group::Server,
         since: "2.8.0",
         summary: "Sends a replica the changes since an offset, or all keys first.",
         syntax: "replicationid offset [arg [arg ...]]",
-        handler: Handler::Node(NodeCommand::Psync),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Psync)
     },
     Command {
         name: "replconf",
         arity: -1,
-        flags: Flag::AllowBusy as u32 | ADMIN,
+        flags: Flag::AllowBusy as u64 | ADMIN,
         group: Group::Server,
         since: "3.0.0",
         summary: "Takes what a replica or a backup tool says of itself.",
         syntax: "[name value [name value ...]]",
-        handler: Handler::Node(NodeCommand::Replconf),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Replconf)
     },
     Command {
         name: "shutdown",
         arity: -1,
-        flags: Flag::NoMulti as u32 | Flag::AllowBusy as u32 | ADMIN,
+        flags: Flag::NoMulti as u64 | Flag::AllowBusy as u64 | ADMIN,
         group: Group::Server,
         summary: "Stops the server.",
         syntax: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
-        handler: Handler::Node(NodeCommand::Shutdown),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Shutdown)
     },
     Command {
         name: "debug",
@@ -174,16 +140,14 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "Depends on subcommand.",
         summary: "Serves tests and developers.",
         syntax: "subcommand [arg [arg ...]]",
-        handler: Handler::Node(NodeCommand::Debug),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Debug)
     },
     Command {
         name: "monitor",
         flags: ADMIN,
         group: Group::Server,
         summary: "Streams every command that the server runs.",
-        handler: Handler::Node(NodeCommand::Monitor),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Monitor)
     },
     Command {
         name: "role",
@@ -192,17 +156,16 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Server,
         since: "2.8.12",
         summary: "Tells the node's part in replication.",
-        handler: Handler::Node(NodeCommand::Role),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Role)
     },
     Command {
         name: "replicaof",
         since: "5.0.0",
-        ..REPLICAOF
+        ..REPLICAOF.node(NodeCommand::Replicaof)
     },
     Command {
         name: "slaveof",
-        ..REPLICAOF
+        ..REPLICAOF.node(NodeCommand::Replicaof)
     },
     Command {
         name: "lolwut",
@@ -212,7 +175,29 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "5.0.0",
         summary: "Shows a picture and the version.",
         syntax: "[VERSION version]",
-        handler: Handler::Node(NodeCommand::Lolwut),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Lolwut)
+    },
+];
+
+static MODULE_SUBCOMMANDS: &[Command] = &[
+    Command {
+        name: "help",
+        arity: 2,
+        flags: ANYTIME,
+        group: Group::Server,
+        since: "5.0.0",
+        summary: "Lists the subcommands.",
+        parent: "module",
+        ..DEFAULT.node(NodeCommand::Help)
+    },
+    Command {
+        name: "list",
+        arity: 2,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64,
+        group: Group::Server,
+        since: "4.0.0",
+        summary: "Lists the modules of Redis whose commands are built in.",
+        parent: "module",
+        ..DEFAULT.node(NodeCommand::ModuleList)
     },
 ];

@@ -6,17 +6,19 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Elements, Member, Set};
 
+use super::Event;
 use super::context::{held, is_absent_or};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
+use super::flags::{MOVES, REPEATABLE, WALKS};
 use super::scan::{self, ScanOptions, Walk};
 use super::{
-    Category, Command, DEFAULT, Group, Handler, Keys, Noop, NoopReply, Outcome, ReadContext,
-    WriteContext,
+    Category, Command, DEFAULT, Group, Keys, Noop, NoopReply, Outcome, ReadContext, WriteContext,
 };
+use super::{Change, Family, Pages, Returns, Split};
 use crate::commands::key_uses;
 
 /// Common fields of all rows about sets.
-pub(super) const ROW: Command = Command {
+pub(super) const ROW: Family = Family {
     categories: Category::Set as u32,
     keys: Keys::FIRST,
     group: Group::Set,
@@ -27,11 +29,10 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "sadd",
         arity: -3,
-        flags: WRITE | FAST | DENYOOM,
+        flags: WRITE | FAST | DENYOOM | REPEATABLE,
         complexity: "O(N) where N is the number of members given",
         summary: "Adds members to a set and counts those that are new.",
         syntax: "key member [member ...]",
-        handler: Handler::Write(sadd),
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: |entry, args| {
@@ -41,16 +42,15 @@ pub(super) static COMMANDS: &[Command] = &[
             reply: NoopReply::Zero,
         }),
         key_uses: &[key_uses::EXTEND],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::SET_MEMBERS, sadd)
     },
     Command {
         name: "srem",
         arity: -3,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE,
         complexity: "O(N) where N is the number of members given",
         summary: "Removes members from a set and counts those that were there.",
         syntax: "key member [member ...]",
-        handler: Handler::Write(srem),
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: |entry, args| {
@@ -59,19 +59,18 @@ pub(super) static COMMANDS: &[Command] = &[
             reply: NoopReply::Zero,
         }),
         key_uses: &[key_uses::TRIM],
-        ..ROW
+        ..ROW.write(Change::Shrinks, Returns::Short, Pages::SET_MEMBERS, srem)
     },
     Command {
         name: "smembers",
         arity: 2,
-        flags: READONLY,
+        flags: READONLY | WALKS,
         complexity: "O(N) where N is the number of members",
         summary: "Lists all members of a set.",
         syntax: "key",
-        handler: Handler::Read(smembers),
         tips: &["nondeterministic_output_order"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::All, Pages::Union(1), smembers)
     },
     Command {
         name: "sismember",
@@ -79,9 +78,8 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST,
         summary: "Tells whether a set has a member.",
         syntax: "key member",
-        handler: Handler::Read(sismember),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::SET_MEMBERS, sismember)
     },
     Command {
         name: "smismember",
@@ -91,9 +89,8 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members asked for",
         summary: "Tells for each of several members whether a set has it.",
         syntax: "key member [member ...]",
-        handler: Handler::Read(smismember),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::SET_MEMBERS, smismember)
     },
     Command {
         name: "scard",
@@ -101,14 +98,13 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST,
         summary: "Counts the members of a set.",
         syntax: "key",
-        handler: Handler::Read(scard),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, scard)
     },
     Command {
         name: "smove",
         arity: 4,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE | MOVES,
         keys: Keys::Range {
             first: 1,
             last: 2,
@@ -116,9 +112,10 @@ pub(super) static COMMANDS: &[Command] = &[
         },
         summary: "Moves a member from one set to another.",
         syntax: "source destination member",
-        handler: Handler::Write(smove),
         key_uses: &[key_uses::REMOVE, key_uses::EXTEND],
-        ..ROW
+        event: Event::By(|_, is_source| if is_source { "srem" } else { "sadd" }),
+        split: Split::Member,
+        ..ROW.write(Change::Any, Returns::Short, Pages::SET_MOVED, smove)
     },
     Command {
         name: "sscan",
@@ -128,10 +125,9 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(1) for a call, O(N) for a whole iteration over N members",
         summary: "Lists members a few at a time, from a cursor to the next.",
         syntax: "key cursor [MATCH pattern] [COUNT count]",
-        handler: Handler::Read(sscan),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::SET_SCAN, sscan)
     },
 ];
 

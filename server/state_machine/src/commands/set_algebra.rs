@@ -7,11 +7,13 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Elements, Member, Set};
 
+use super::flags::{CLAIMS, REPEATABLE};
 use super::flags::{DENYOOM, READONLY, WRITE};
 use super::growth::ELEMENT_BYTES;
 use super::parse::integer;
 use super::set::{ROW, write_member, write_set};
-use super::{Command, CommandError, Handler, Keys, Outcome, ReadContext, WriteContext, is_option};
+use super::{Change, Family, Pages, Returns, Split};
+use super::{Command, CommandError, Keys, Outcome, ReadContext, WriteContext, is_option};
 use crate::commands::key_uses;
 
 const INTERSECTION_COST: &str =
@@ -23,18 +25,21 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "sinter",
         summary: "Lists the members that all of the sets have.",
         complexity: INTERSECTION_COST,
-        handler: Handler::Read(sinter),
         tips: &["nondeterministic_output_order"],
         key_uses: &[key_uses::READ],
-        ..READ_ROW
+        ..READ_ROW.read(Returns::Part, Pages::Intersection, sinter)
     },
     Command {
         name: "sinterstore",
         summary: "Stores the set of members that all of the sets have, and counts them.",
         complexity: INTERSECTION_COST,
-        handler: Handler::Write(sinterstore),
         key_uses: &[key_uses::UPDATE, key_uses::READ],
-        ..STORE
+        ..STORE.write(
+            Change::Any,
+            Returns::Short,
+            Pages::Intersection,
+            sinterstore,
+        )
     },
     Command {
         name: "sintercard",
@@ -44,59 +49,61 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: INTERSECTION_COST,
         summary: "Counts the members that all of the sets have, up to a limit.",
         syntax: "numkeys key [key ...] [LIMIT limit]",
-        handler: Handler::Read(sintercard),
         key_uses: &[key_uses::READ],
-        ..READ_ROW
+        ..READ_ROW.read(Returns::Short, Pages::Intersection, sintercard)
     },
     Command {
         name: "sunion",
         summary: "Lists the members that any of the sets has.",
         complexity: TOTAL_COST,
-        handler: Handler::Read(sunion),
         tips: &["nondeterministic_output_order"],
         key_uses: &[key_uses::READ],
-        ..READ_ROW
+        ..READ_ROW.read(Returns::Part, Pages::Union(1), sunion)
     },
     Command {
         name: "sunionstore",
         summary: "Stores the set of members that any of the sets has, and counts them.",
         complexity: TOTAL_COST,
-        handler: Handler::Write(sunionstore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
-        ..STORE
+        ..STORE.write(Change::Any, Returns::Short, Pages::Union(2), sunionstore)
     },
     Command {
         name: "sdiff",
         summary: "Lists the members that only the first of the sets has.",
         complexity: TOTAL_COST,
-        handler: Handler::Read(sdiff),
         tips: &["nondeterministic_output_order"],
         key_uses: &[key_uses::READ],
-        ..READ_ROW
+        ..READ_ROW.read(Returns::Part, Pages::Difference(1), sdiff)
     },
     Command {
         name: "sdiffstore",
         summary: "Stores the set of members that only the first of the sets has, and counts them.",
         complexity: TOTAL_COST,
-        handler: Handler::Write(sdiffstore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
-        ..STORE
+        ..STORE.write(
+            Change::Any,
+            Returns::Short,
+            Pages::Difference(2),
+            sdiffstore,
+        )
     },
 ];
 
-const READ_ROW: Command = Command {
+const READ_ROW: Family = Family {
     arity: -2,
     flags: READONLY,
     keys: Keys::ALL,
     syntax: "key [key ...]",
+    split: Split::Never,
     ..ROW
 };
 
-const STORE: Command = Command {
+const STORE: Family = Family {
     arity: -3,
-    flags: WRITE | DENYOOM,
+    flags: WRITE | DENYOOM | REPEATABLE | CLAIMS,
     keys: Keys::ALL,
     syntax: "destination key [key ...]",
+    split: Split::Never,
     ..ROW
 };
 

@@ -7,11 +7,13 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Elements, Member, Set};
 use bailiwick_lua::next_random;
 
+use super::EffectRule;
 use super::flags::{FAST, READONLY, WRITE};
 use super::parse::integer;
 use super::random::{self, SampleSize};
 use super::set::{ROW, write_member, write_set};
-use super::{Command, CommandError, Handler, Noop, NoopReply, Outcome, ReadContext, WriteContext};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, Noop, NoopReply, Outcome, ReadContext, WriteContext};
 use crate::commands::key_uses;
 
 /// Maximum number of members up to which iterating over all is faster than looking up each chosen
@@ -30,11 +32,11 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members asked for",
         summary: "Takes members chosen at random out of a set.",
         syntax: "key [count]",
-        handler: Handler::Write(spop),
         noop: Noop::if_absent(NoopReply::Null),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::REMOVE],
-        ..ROW
+        effects: EffectRule::POPPED_MEMBERS,
+        ..ROW.write(Change::Shrinks, Returns::Popped, Pages::SET_POP, spop)
     },
     Command {
         name: "srandmember",
@@ -43,10 +45,9 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members asked for",
         summary: "Picks members of a set at random.",
         syntax: "key [count]",
-        handler: Handler::Read(srandmember),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::SET_SAMPLE, srandmember)
     },
 ];
 

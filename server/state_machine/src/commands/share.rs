@@ -19,20 +19,20 @@ use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
+use super::flags::FOR_CLIENT;
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::scan::{ScanOptions, Walk, parse_cursor};
-use super::{
-    Command, CommandError, DEFAULT, Group, Handler, Outcome, ReadContext, WriteContext, listing,
-};
+use super::{Change, Family, Flag, Pages, Returns};
+use super::{Command, CommandError, DEFAULT, Group, Outcome, ReadContext, WriteContext, listing};
 
 /// Number of keys visited per step, so that a page ends soon after it has become large.
 const STEP: usize = 512;
 /// Total size of keys in bytes at which a page ends.
 const PAGE_TARGET_BYTES: usize = 1 << 20;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     arity: 1,
-    flags: READONLY | INTERNAL,
+    flags: READONLY | INTERNAL | FOR_CLIENT,
     group: Group::Cluster,
     since: "0.1.0",
     ..DEFAULT
@@ -42,32 +42,29 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_scan",
         arity: -2,
+        flags: ROW.flags | Flag::Share as u64,
         complexity: "O(N) where N is COUNT",
         summary: "Lists some of the group's keys with their positions.",
         syntax: "position [MATCH pattern] [COUNT count] [TYPE type]",
-        handler: Handler::Read(scan),
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::None, scan)
     },
     Command {
         name: "_count",
         summary: "Counts the group's keys in the database.",
-        handler: Handler::Read(count),
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::None, count)
     },
     Command {
         name: "_randomkey",
         summary: "Picks one of the group's keys at random.",
-        handler: Handler::Read(listing::randomkey),
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::None, listing::randomkey)
     },
     Command {
         name: "_flush",
         arity: 2,
-        flags: WRITE | INTERNAL,
+        flags: WRITE | INTERNAL | FOR_CLIENT | Flag::Share as u64,
         summary: "Removes the group's keys of one database or of all, unless some are frozen or locked.",
         syntax: "DB | ALL",
-        handler: Handler::Write(flush),
-        ..ROW
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, flush)
     },
 ];
 

@@ -1,11 +1,12 @@
 //! Table rows of the SNAPSHOT commands, which `bailiwick export`, `backup now` and `restore` send.
 
+use super::Family;
 use super::cluster::SINCE;
 use super::flags::ANYTIME;
-use super::{Command, DEFAULT, Flag, Group, Handler, NodeCommand};
+use super::{Command, DEFAULT, Flag, Group, NodeCommand};
 
-const ROW: Command = Command {
-    flags: Flag::Level7 as u32,
+const ROW: Family = Family {
+    flags: Flag::Level7 as u64,
     group: Group::Server,
     since: SINCE,
     ..DEFAULT
@@ -16,13 +17,12 @@ pub(super) static COMMANDS: &[Command] = &[Command {
     arity: -2,
     complexity: "Depends on subcommand.",
     summary: "Serves the tools for backups.",
-    subcommands: SUBCOMMANDS,
-    ..ROW
+    ..ROW.container(SUBCOMMANDS)
 }];
 
-const SUB: Command = Command {
+const SUB: Family = Family {
     arity: 2,
-    flags: ROW.flags | Flag::Admin as u32 | Flag::Noscript as u32 | Flag::NoMulti as u32,
+    flags: ROW.flags | Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoMulti as u64,
     parent: "snapshot",
     tips: &["nondeterministic_output"],
     ..ROW
@@ -34,27 +34,23 @@ static SUBCOMMANDS: &[Command] = &[
         arity: 4,
         summary: "Has a node take a step of a snapshot.",
         syntax: "node-id step",
-        handler: Handler::Node(NodeCommand::SnapshotCall),
-        ..SUB
+        ..SUB.node(NodeCommand::SnapshotCall)
     },
     Command {
         name: "help",
         flags: ROW.flags | ANYTIME,
         summary: "Lists the subcommands.",
-        handler: Handler::Node(NodeCommand::Help),
         tips: &[],
-        ..SUB
+        ..SUB.node(NodeCommand::Help)
     },
     Command {
         name: "moment",
         summary: "Returns the moment to which a restore has to go in order to undo what follows.",
-        handler: Handler::Node(NodeCommand::SnapshotMoment),
-        ..SUB
+        ..SUB.node(NodeCommand::SnapshotMoment)
     },
     Command {
         name: "plan",
         summary: "Lists the groups and open prefixes that a snapshot needs, with their nodes.",
-        handler: Handler::Node(NodeCommand::SnapshotPlan),
-        ..SUB
+        ..SUB.node(NodeCommand::SnapshotPlan)
     },
 ];

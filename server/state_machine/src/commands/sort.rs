@@ -21,13 +21,17 @@ use bailiwick_keyspace::{
     Elements, Entry, List, Member, ObjectRef, Set, SortedSetRef, ValueRef, catch_damage,
 };
 
+use super::EffectRule;
+use super::Event;
 use super::double::sort_weight;
+use super::flags::{CLAIMS, REPEATS_VALUES};
 use super::flags::{DENYOOM, READONLY, WRITE};
 use super::growth::ELEMENT_BYTES;
 use super::{
-    Category, Command, CommandError, DEFAULT, Handler, Keys, Outcome, ReadContext, StringRef,
-    WriteContext, is_option, parse,
+    Category, Command, CommandError, DEFAULT, Keys, Outcome, ReadContext, StringRef, WriteContext,
+    is_option, parse,
 };
+use super::{Change, Family, Pages, Returns, Split};
 use crate::commands::key_uses;
 
 const NO_NUMBER: CommandError =
@@ -41,27 +45,30 @@ const CROSSSLOT: CommandError = CommandError::text(
 /// A paged value may not fit into memory, so it is read in batches of this many elements.
 const PAGED_BATCH: usize = 256;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     arity: -2,
     categories: Category::Set as u32
         | Category::Sortedset as u32
         | Category::List as u32
         | Category::Dangerous as u32,
     complexity: "O(N+M*log(M)) where N is the number of elements and M the number of those returned",
+    split: Split::Never,
     ..DEFAULT
 };
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "sort",
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS | REPEATS_VALUES,
         keys: Keys::Sorted { stores: true },
         summary: "Sorts a list, set or sorted set, and replies with the result or stores it.",
         syntax: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] \
                  [ASC | DESC] [ALPHA] [STORE destination]",
-        handler: Handler::Write(sort),
         key_uses: &[key_uses::READ, key_uses::READ, key_uses::OVERWRITE],
-        ..ROW
+        effects: EffectRule::STORED_VALUE,
+        event: Event::As("sortstore"),
+        actual_key_uses: Some(|_| &[key_uses::READ, key_uses::OVERWRITE]),
+        ..ROW.write(Change::Any, Returns::Part, Pages::Sorted, sort)
     },
     Command {
         name: "sort_ro",
@@ -71,9 +78,8 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Sorts a list, set or sorted set, and replies with the result.",
         syntax: "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] \
                  [ASC | DESC] [ALPHA]",
-        handler: Handler::Read(sort_ro),
         key_uses: &[key_uses::READ, key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::Sorted, sort_ro)
     },
 ];
 

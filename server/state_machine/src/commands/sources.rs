@@ -9,11 +9,13 @@ use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::list::End;
 
+use super::Split;
 use super::block::{TOO_LONG, is_too_long};
-use super::list_move::{ListMultiPop, end};
-use super::sorted_set::remove::SortedSetMultiPop;
+use super::pop::Pop;
 use super::stream::{id, read::ReadRequest};
 use super::{Command, Outcome, timeout_of};
+use super::{Group, Keys};
+use bailiwick_ids::Feature;
 
 /// Maximum size of all copies of the options, if a request is repeated for each of its streams.
 const MAX_REPEATED_BYTES: usize = 4 << 20;
@@ -37,6 +39,8 @@ pub enum SourceUse<'a> {
         consumer: &'a [u8],
         /// False if it has a reply or an effect even without new entries.
         only_waits: bool,
+        /// True if it has the option CLAIM.
+        claims: bool,
     },
 }
 
@@ -54,26 +58,15 @@ impl<'a> Sources<'a> {
     /// `None` for other commands, and for requests that fail whatever their keys hold.
     #[must_use]
     pub fn of(command: &Command, args: Args<'a>, now_ms: i64) -> Option<Self> {
-        let name = command.name;
-        let count_at = 1 + usize::from(name.starts_with('b'));
-        let usage = match name {
-            "blpop" | "brpop" => SourceUse::PopList,
-            "bzpopmin" | "bzpopmax" => SourceUse::PopSortedSet,
-            "lmpop" | "blmpop" => ListMultiPop::parse(args, count_at)
-                .map(|_| SourceUse::PopList)
-                .ok()?,
-            "zmpop" | "bzmpop" => SortedSetMultiPop::parse(args, count_at)
-                .map(|_| SourceUse::PopSortedSet)
-                .ok()?,
-            "lmove" | "blmove" => SourceUse::Move {
-                from: end(args, 3).ok()?,
-                to: end(args, 4).ok()?,
+        let usage = match (command.split, command.group) {
+            (Split::Sources, Group::Stream) => use_of_streams(args, command.is_write(), now_ms)?,
+            (Split::Sources, group) => match Pop::of(command, args)? {
+                Pop {
+                    from, to: Some(to), ..
+                } => SourceUse::Move { from, to },
+                _ if group == Group::List => SourceUse::PopList,
+                _ => SourceUse::PopSortedSet,
             },
-            "rpoplpush" | "brpoplpush" => SourceUse::Move {
-                from: End::Back,
-                to: End::Front,
-            },
-            "xread" | "xreadgroup" => use_of_streams(args, command.is_write(), now_ms)?,
             _ => return None,
         };
         timeout_of(command, args, now_ms).transpose().ok()?;
@@ -87,7 +80,7 @@ impl<'a> Sources<'a> {
             usage,
             args,
             keys: first..last + 1,
-            is_counted: name.ends_with("mpop"),
+            is_counted: matches!(command.keys, Keys::Counted { .. }),
         })
     }
 
@@ -185,6 +178,16 @@ impl<'a> Sources<'a> {
         [b"_SUPPLIED", self.key(number), kind, argument]
     }
 
+    /// The `_SUPPLIED` by which the request waits for a source, in a cluster of this level. One that
+    /// claims also waits for entries that are given back.
+    #[must_use]
+    pub fn awaited(&self, number: usize, level: Level) -> [&'a [u8]; 4] {
+        let [name, key, kind, argument] = self.supplied(number);
+        let claims = matches!(self.usage, SourceUse::ReadGroup { claims: true, .. })
+            && level.has(Feature::RETURNED_ENTRY_SUPPLY);
+        [name, key, if claims { b"claim" } else { kind }, argument]
+    }
+
     /// The `_INSPECT` that asks whether the request would pass over a source.
     #[must_use]
     pub fn inspection(&self, number: usize) -> RequestBuf {
@@ -213,6 +216,7 @@ fn use_of_streams(args: Args<'_>, is_group: bool, now_ms: i64) -> Option<SourceU
     Some(SourceUse::ReadGroup {
         group,
         consumer,
+        claims: request.min_idle_ms.is_some(),
         only_waits: request.may_block
             && request.min_idle_ms.is_none()
             && request.streams().all(|(_, word)| word == b">"),

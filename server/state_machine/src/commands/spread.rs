@@ -7,35 +7,46 @@ use bailiwick_authority::authority::{HeldRange, Repartition, Reshape};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Keyspace, SlotRange, Visibility};
 
+use super::EffectRule;
 use super::authority::{MALFORMED, number};
+use super::flags::KEEPS_KEYS;
 use super::flags::{INTERNAL, READONLY};
 use super::placement::row;
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
+use super::{Arity, WriteHandler};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, DEFAULT, Flag, Outcome, ReadContext, WriteContext};
 
 /// Maximum number of keys that a split looks at in its own step. Larger partitions are sorted by
 /// further entries. Replicas have to agree on it.
 const SPLIT_AT_ONCE_KEYS: usize = 64;
 
+/// The row of a step that only divides or merges the tables of a group.
+const fn reshaping(name: &'static str, arity: Arity, handler: WriteHandler) -> Command {
+    Command {
+        effects: EffectRule::None,
+        ..row(name, arity, Change::Removes, 0, handler)
+    }
+}
+
 pub(super) static COMMANDS: &[Command] = &[
     // For the home: prefix -> OK.
-    row("_spread", 2, spread),
-    row("_gather", 2, gather),
+    reshaping("_spread", 2, spread),
+    reshaping("_gather", 2, gather),
     // For the home: prefix ranges -> OK. At most so many ranges are merged.
-    row("_reshape", 3, advance),
+    reshaping("_reshape", 3, advance),
     // For a holder: prefix parent (range epoch first-epoch)... -> OK.
-    row("_carve", -6, carve),
-    row("_fold", -6, fold),
+    reshaping("_carve", -6, carve),
+    reshaping("_fold", -6, fold),
     // For the home: prefix stamp -> OK.
-    row("_reshaped", 3, finish),
+    reshaping("_reshaped", 3, finish),
     // keys -> OK. Looks at so many keys of the partitions that were split.
-    row("_sort", 2, sort),
+    row("_sort", 2, Change::Removes, KEEPS_KEYS, sort),
     // prefix -> lines: `sorting`, `reshaping what`, `held range keys bytes`, `delegated range group [to]`.
     Command {
         name: "_ranges",
         arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level7 as u32,
-        handler: Handler::Read(ranges),
-        ..DEFAULT
+        flags: INTERNAL | READONLY | Flag::Level7 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, ranges)
     },
 ];
 

@@ -14,11 +14,13 @@ use bailiwick_keyspace::rdb::Value;
 use bailiwick_keyspace::{Expiry, NewValue, Patch, TimeShift};
 
 use super::dump::object_of;
+use super::flags::{CLAIMS, FOR_CLIENT, KEEPS_KEYS, ORDERED};
 use super::flags::{DENYOOM, INTERNAL, READONLY, WRITE};
 use super::key_change::ChangeKind;
+use super::{Change, Family, Pages, Returns};
 use super::{
-    Command, CommandError, DEFAULT, FanOut, Flag, Group, Handler, Keys, ListingLocks, Outcome,
-    Page, ReadContext, WriteContext, key_uses, parse,
+    Command, CommandError, DEFAULT, FanOut, Flag, Group, Keys, ListingLocks, Outcome, Page,
+    ReadContext, WriteContext, key_uses, parse,
 };
 
 /// The epochs of children are made of twice the fencing counter, and have to stay within an `i64`.
@@ -43,10 +45,10 @@ const HAS_MASTER: CommandError = CommandError::text(
     "READONLY Keys cannot be restored while following Redis; see REPLICAOF NO ONE",
 );
 
-const FLAGS: u32 =
-    Flag::Admin as u32 | Flag::Noscript as u32 | Flag::NoMulti as u32 | Flag::Level7 as u32;
+const FLAGS: u64 =
+    Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoMulti as u64 | Flag::Level7 as u64;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     flags: FLAGS | WRITE,
     group: Group::Server,
     since: "0.2.0",
@@ -61,8 +63,7 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: FLAGS | READONLY,
         summary: "Returns the highest stage id of the groups that have keys of a prefix.",
         syntax: "[prefix]",
-        handler: Handler::Read(stage_id),
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, stage_id)
     },
     Command {
         name: "stagebegin",
@@ -70,13 +71,17 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of prefixes",
         summary: "Begins a restore, and drops the staged keys of earlier ones.",
         syntax: "id fence [prefix]",
-        handler: Handler::Write(|ctx, args, out| run_alone("stagebegin", ctx, args, out)),
-        ..ROW
+        ..ROW.write(
+            Change::Removes,
+            Returns::Short,
+            Pages::None,
+            |ctx, args, out| run_alone("stagebegin", ctx, args, out),
+        )
     },
     Command {
         name: "stagekey",
         arity: 5,
-        flags: FLAGS | WRITE | DENYOOM,
+        flags: FLAGS | WRITE | DENYOOM | CLAIMS | KEEPS_KEYS | ORDERED,
         keys: Keys::Range {
             first: 2,
             last: 2,
@@ -85,10 +90,9 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the size of the value; O(N*log(N)) for a sorted set",
         summary: "Stores a key that stays hidden until its restore is committed.",
         syntax: "id key expires-at-ms serialized-value",
-        handler: Handler::Write(stage_key),
         key_uses: &[key_uses::OVERWRITE],
         fan_out: FanOut::Refused,
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::Unread, stage_key)
     },
     Command {
         name: "stagecount",
@@ -97,8 +101,7 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of staged keys",
         summary: "Counts the staged keys of a prefix in all databases.",
         syntax: "[prefix]",
-        handler: Handler::Read(stage_count),
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, stage_count)
     },
     Command {
         name: "stagecommit",
@@ -106,17 +109,20 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of keys that share a partition with the prefix",
         summary: "Replaces all keys of a prefix by the staged ones, atomically.",
         syntax: "id prefix",
-        handler: Handler::Write(|ctx, args, out| run_alone("stagecommit", ctx, args, out)),
-        ..ROW
+        ..ROW.write(
+            Change::Removes,
+            Returns::Short,
+            Pages::None,
+            |ctx, args, out| run_alone("stagecommit", ctx, args, out),
+        )
     },
     // prefix ID | COUNT -> that number of this group, in the form of the reply to `_COUNT`.
     Command {
         name: "_staged",
         arity: 3,
-        flags: READONLY | INTERNAL | Flag::Level7 as u32,
+        flags: READONLY | INTERNAL | Flag::Level7 as u64 | FOR_CLIENT,
         group: Group::Cluster,
-        handler: Handler::Read(staged),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, staged)
     },
 ];
 
@@ -210,6 +216,18 @@ pub(super) fn apply(ctx: &mut WriteContext<'_>, change: &StageChange) {
             ctx.keyspace.raise_stage_id(id.saturating_add(1));
         }
     }
+}
+
+/// Whether this is `STAGECOMMIT`.
+#[must_use]
+pub fn is_stage_commit(command: &Command) -> bool {
+    command.name == "stagecommit"
+}
+
+/// Whether this is `STAGEKEY`.
+#[must_use]
+pub fn is_staged_key(command: &Command) -> bool {
+    command.name == "stagekey"
 }
 
 fn run_alone(

@@ -11,37 +11,38 @@ use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::{Reader, put_bytes};
 
+use super::EffectRule;
 use super::authority::{MALFORMED, number};
+use super::flags::KEEPS_KEYS;
+use super::{Change, Pages, Returns};
 use super::{
     Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteCaller,
     WriteContext, lookup_logged,
 };
 
-const INTERNAL: u32 = Flag::Internal as u32 | Flag::Level7 as u32;
+const INTERNAL: u64 = Flag::Internal as u64 | Flag::Level7 as u64;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_steps",
         arity: -3,
-        flags: INTERNAL | Flag::Write as u32,
+        flags: INTERNAL | Flag::Write as u64,
         group: Group::Cluster,
-        handler: Handler::Write(write_steps),
-        ..DEFAULT
+        ..DEFAULT.write(Change::Removes, Returns::Carried, Pages::None, write_steps)
     },
     // These must not use the reserve of the disk, and take no keys away from waiters.
     Command {
         name: "_arrivals",
         arity: -3,
-        flags: INTERNAL | Flag::Write as u32,
-        handler: Handler::Write(write_steps),
-        ..DEFAULT
+        flags: INTERNAL | Flag::Write as u64 | KEEPS_KEYS,
+        effects: EffectRule::None,
+        ..DEFAULT.write(Change::Any, Returns::Carried, Pages::None, write_steps)
     },
     Command {
         name: "_questions",
         arity: -3,
-        flags: INTERNAL | Flag::Readonly as u32,
-        handler: Handler::Read(read_steps),
-        ..DEFAULT
+        flags: INTERNAL | Flag::Readonly as u64,
+        ..DEFAULT.read(Returns::Carried, Pages::None, read_steps)
     },
 ];
 
@@ -56,6 +57,29 @@ pub fn carrier_of(step: &[u8]) -> Option<&'static [u8]> {
         | b"_ENDCHILD" | b"_SETTLE" => b"_STEPS",
         _ => return None,
     })
+}
+
+/// The prefixes whose serving a request ends.
+pub(crate) fn surrendered_prefixes<'a>(command: &Command, args: Args<'a>) -> Option<Vec<&'a [u8]>> {
+    match command.name {
+        // Children have no readers, except while they return to a parent that has lost its rule.
+        "_steps" => Some(prefixes_of_steps(args, &[b"_FREEZE", b"_RELEASECHILD"])),
+        _ => command.has(Flag::Surrenders).then(|| vec![args.arg(1)]),
+    }
+}
+
+/// The prefixes whose keys a request brings to its group.
+#[must_use]
+pub fn arriving_prefixes<'a>(command: &Command, args: Args<'a>) -> Option<Vec<&'a [u8]>> {
+    match command.name {
+        "_arrivals" => Some(prefixes_of_steps(args, &[b"_RECEIVE"])),
+        _ => command.has(Flag::BringsKeys).then(|| vec![args.arg(1)]),
+    }
+}
+
+fn prefixes_of_steps<'a>(args: Args<'a>, names: &[&[u8]]) -> Vec<&'a [u8]> {
+    let steps = (2..args.len() - 1).filter(|at| names.contains(&args.arg(*at)));
+    steps.map(|at| args.arg(at + 1)).collect()
 }
 
 /// Splits the reply to many steps; `None` if it is malformed.

@@ -7,19 +7,23 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Entry, Expiry, Fenced, NewValue, Object};
 
+use super::EffectRule;
+use super::Event;
 use super::comparison::Comparison;
 use super::fence::token_of;
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
+use super::flags::{ONLY_TIMES, OVERWRITES};
 use super::parse::{Base, TimeUnit, positive_expiry_ms};
 use super::range::write_range;
 use super::set_options::{Condition, SetOptions, Setter, Ttl};
 use super::{
-    Category, Command, CommandError, DEFAULT, Group, Handler, Keys, Noop, NoopReply, Outcome,
-    ReadContext, StringRef, WriteContext,
+    Category, Command, CommandError, DEFAULT, Group, Keys, Noop, NoopReply, Outcome, ReadContext,
+    StringRef, WriteContext,
 };
+use super::{Change, Family, Pages, Returns};
 use crate::commands::key_uses;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::String as u32,
     keys: Keys::FIRST,
     group: Group::String,
@@ -34,21 +38,19 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST,
         summary: "Replies with the string at a key.",
         syntax: "key",
-        handler: Handler::Read(get),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::String, Pages::None, get)
     },
     Command {
         name: "set",
         arity: -3,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | OVERWRITES,
         summary: "Stores a string at a key, whatever was there, on conditions and with an expiry \
                   if asked for.",
         syntax: "key value [NX | XX | IFEQ comparison-value | IFNE ifne-value | \
                  IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET | FENCE] \
                  [EX seconds | PX milliseconds | \
                  EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
-        handler: Handler::Write(set),
         noop: Some(Noop {
             may_be: |_, args| {
                 args.iter()
@@ -59,7 +61,14 @@ pub(super) static COMMANDS: &[Command] = &[
             reply: NoopReply::Null,
         }),
         key_uses: &[key_uses::DEPENDS],
-        ..ROW
+        event: Event::SetWithExpiry,
+        actual_key_uses: Some(key_uses::of_set),
+        ..ROW.write(
+            Change::Any,
+            Returns::StringIfGet,
+            Pages::UnreadUnless(reads_old),
+            set,
+        )
     },
     Command {
         name: "setnx",
@@ -67,36 +76,36 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: WRITE | DENYOOM | FAST,
         summary: "Stores a string at a key that does not exist yet.",
         syntax: "key value",
-        handler: Handler::Write(setnx),
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: |entry, _| entry.is_some(),
             reply: NoopReply::Zero,
         }),
         key_uses: &[key_uses::INSERT],
-        ..ROW
+        event: Event::As("set"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::Unread, setnx)
     },
     Command {
         name: "setex",
         arity: 4,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | OVERWRITES,
         since: "2.0.0",
         summary: "Stores a string at a key that expires after some seconds.",
         syntax: "key seconds value",
-        handler: Handler::Write(setex),
         key_uses: &[key_uses::OVERWRITE],
-        ..ROW
+        event: Event::SetWithExpiry,
+        ..ROW.write(Change::Any, Returns::Short, Pages::Unread, setex)
     },
     Command {
         name: "psetex",
         arity: 4,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | OVERWRITES,
         since: "2.6.0",
         summary: "Stores a string at a key that expires after some milliseconds.",
         syntax: "key milliseconds value",
-        handler: Handler::Write(psetex),
         key_uses: &[key_uses::OVERWRITE],
-        ..ROW
+        event: Event::SetWithExpiry,
+        ..ROW.write(Change::Any, Returns::Short, Pages::Unread, psetex)
     },
     Command {
         name: "getset",
@@ -104,9 +113,9 @@ pub(super) static COMMANDS: &[Command] = &[
         flags: WRITE | DENYOOM | FAST,
         summary: "Stores a string and replies with the one that was there.",
         syntax: "key value",
-        handler: Handler::Write(getset),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        event: Event::As("set"),
+        ..ROW.write(Change::Any, Returns::String, Pages::None, getset)
     },
     Command {
         name: "getdel",
@@ -115,23 +124,28 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "6.2.0",
         summary: "Replies with the string at a key and removes the key.",
         syntax: "key",
-        handler: Handler::Write(getdel),
         key_uses: &[key_uses::REMOVE],
-        ..ROW
+        ..ROW.write(Change::Removes, Returns::String, Pages::None, getdel)
     },
     Command {
         name: "getex",
         arity: -2,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | ONLY_TIMES,
         since: "6.2.0",
         summary: "Replies with the string at a key and sets or removes its expiry.",
         syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
                  PXAT unix-time-milliseconds | PERSIST]",
-        handler: Handler::Write(getex),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        effects: EffectRule::EXPIRY,
+        ..ROW.write(Change::Any, Returns::String, Pages::None, getex)
     },
 ];
+
+/// Whether SET may have the option GET, or a comparison.
+fn reads_old(args: Args<'_>) -> bool {
+    let mut starts = (3..args.len()).filter_map(|at| args.arg(at).get(..2));
+    starts.any(|it| it.eq_ignore_ascii_case(b"ge") || it.eq_ignore_ascii_case(b"if"))
+}
 
 fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     write_value(ctx.get(args.arg(1)), out)

@@ -4,19 +4,22 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Expiry, NewValue};
 
+use super::Event;
 use super::events::AFTER_EXPIRY;
 use super::flags::{DENYOOM, FAST, LEVEL_6, READONLY, WRITE};
+use super::flags::{OVERWRITES, REPEATABLE};
 use super::key_change::class;
 use super::parse::int32;
 use super::set_options::{Condition, SetOptions, Setter};
 use super::string::write_value;
 use super::{
-    Category, Command, CommandError, DEFAULT, FanOut, Group, Handler, Keys, Outcome, ReadContext,
+    Category, Command, CommandError, DEFAULT, FanOut, Group, Keys, Outcome, ReadContext,
     WriteContext,
 };
+use super::{Change, Family, Pages, Returns, Split};
 use crate::commands::key_uses;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::String as u32,
     keys: Keys::Range {
         first: 1,
@@ -39,36 +42,38 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "1.0.0",
         summary: "Replies with the strings at several keys, null standing for what is no string.",
         syntax: "key [key ...]",
-        handler: Handler::Read(mget),
         fan_out: FanOut::Each,
         tips: &["request_policy:multi_shard"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        split: Split::Each,
+        ..ROW.read(Returns::String, Pages::None, mget)
     },
     Command {
         name: "mset",
         arity: -3,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE | OVERWRITES,
         summary: "Stores strings at several keys in one step.",
         syntax: "key value [key value ...]",
-        handler: Handler::Write(mset),
         tips: &[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
         ],
         key_uses: &[key_uses::OVERWRITE],
-        ..ROW
+        event: Event::As("set"),
+        split: Split::Pairs,
+        ..ROW.write(Change::Any, Returns::Short, Pages::Unread, mset)
     },
     Command {
         name: "msetnx",
         arity: -3,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE,
         summary: "Stores strings at several keys unless one of the keys exists.",
         syntax: "key value [key value ...]",
-        handler: Handler::Write(msetnx),
         tips: &["request_policy:multi_shard", "response_policy:agg_min"],
         key_uses: &[key_uses::INSERT],
-        ..ROW
+        event: Event::As("set"),
+        split: Split::PairsIfAbsent,
+        ..ROW.write(Change::Any, Returns::Short, Pages::Unread, msetnx)
     },
     Command {
         name: "msetex",
@@ -79,13 +84,14 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Stores strings at several keys with one expiry, on a condition if asked for.",
         syntax: "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | \
                  EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
-        handler: Handler::Write(msetex),
         tips: &[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
         ],
         key_uses: &[key_uses::OVERWRITE],
-        ..ROW
+        event: Event::SetWithExpiry,
+        split: Split::Never,
+        ..ROW.write(Change::Any, Returns::Short, Pages::Unread, msetex)
     },
 ];
 

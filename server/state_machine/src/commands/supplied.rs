@@ -20,12 +20,14 @@ use super::block::{nothing_there, waiter_id};
 use super::context::held;
 use super::flags::{INTERNAL, READONLY};
 use super::stream::{is_seen, no_group_to_read, read::position_in};
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Keys, Outcome, ReadContext};
+use super::{Command, CommandError, DEFAULT, Flag, Keys, Outcome, ReadContext};
+use super::{Family, Pages, Returns};
 use crate::waiters::{AwaitedType, Awaits};
+use bailiwick_keyspace::stream;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     arity: 4,
-    flags: READONLY | INTERNAL | Flag::Level7 as u32,
+    flags: READONLY | INTERNAL | Flag::Level7 as u64,
     keys: Keys::FIRST,
     ..DEFAULT
 };
@@ -33,20 +35,18 @@ const ROW: Command = Command {
 pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_supplied",
-        handler: Handler::Read(supplied),
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::GROUP_SUPPLY, supplied)
     },
     Command {
         name: "_inspect",
         arity: 5,
-        handler: Handler::Read(inspect),
-        ..ROW
+        flags: ROW.flags | Flag::IgnoresLocks as u64,
+        ..ROW.read(Returns::Part, Pages::GROUP_INSPECTION, inspect)
     },
     Command {
         name: "_waits",
         keys: Keys::None,
-        handler: Handler::Read(waits),
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::None, waits)
     },
 ];
 
@@ -112,7 +112,7 @@ pub fn supplied_here(ctx: &ReadContext<'_>, args: Args<'_>) -> Option<usize> {
 }
 
 fn is_of_group(args: Args<'_>) -> bool {
-    args.arg(2) == b"group"
+    matches!(args.arg(2), b"group" | b"claim")
 }
 
 fn kind_of(args: Args<'_>) -> AwaitedType {
@@ -138,11 +138,18 @@ fn count(ctx: &ReadContext<'_>, args: Args<'_>) -> Result<usize, CommandError> {
     let (behind, count) = match stream.and_then(|it| it.group(argument)) {
         _ if !is_of_group(args) => (position_in(stream, argument, ctx.level)?, ALL_REQUESTS),
         // A consumer may take all entries.
+        Some(group) if args.arg(2) == b"claim" && has_returned(stream, group) => return Ok(1),
         Some(group) => (group.last_id, 1),
         None => return Err(no_group_to_read(key, argument)),
     };
     let has_new = stream.is_some_and(|it| it.top_id() > behind);
     Ok(if has_new { count } else { 0 })
+}
+
+/// Whether an entry that was given back can be claimed. Deleted ones stay pending.
+fn has_returned(stream: Option<&Stream>, group: &stream::Group) -> bool {
+    let mut ids = group.unowned_ids().take(MAX_COUNTED_ENTRIES);
+    stream.is_some_and(|stream| ids.any(|id| stream.has(id)))
 }
 
 fn supplied(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

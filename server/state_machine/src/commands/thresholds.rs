@@ -7,26 +7,26 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::Thresholds;
 
+use super::flags::KEEPS_KEYS;
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::parse;
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
+use super::{Change, Pages, Returns};
+use super::{Command, CommandError, DEFAULT, Flag, Outcome, ReadContext, WriteContext};
 
 pub(super) static COMMANDS: &[Command] = &[
     // -> the current thresholds: names, each followed by its value, separated by spaces.
     Command {
         name: "_thresholds",
         arity: 1,
-        flags: INTERNAL | READONLY | Flag::Level6 as u32,
-        handler: Handler::Read(get),
-        ..DEFAULT
+        flags: INTERNAL | READONLY | Flag::Level6 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, get)
     },
     // (name value)...
     Command {
         name: "_setthresholds",
         arity: -3,
-        flags: INTERNAL | WRITE | Flag::Level6 as u32,
-        handler: Handler::Write(set),
-        ..DEFAULT
+        flags: INTERNAL | WRITE | Flag::Level6 as u64 | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, set)
     },
 ];
 

@@ -13,65 +13,60 @@ use bailiwick_keyspace::parse_canonical_int;
 
 use super::flags::{FAST, INTERNAL, READONLY, UNSCRIPTED};
 use super::{
-    Category, Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, NodeCommand, Outcome,
-    ReadContext,
+    Category, Command, CommandError, DEFAULT, Flag, Group, Keys, NodeCommand, Outcome, ReadContext,
 };
+use super::{Pages, Returns};
 use crate::commands::key_uses;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_watch",
         arity: -2,
-        flags: READONLY | INTERNAL,
+        flags: READONLY | INTERNAL | Flag::NeedsHome as u64,
         keys: Keys::ALL,
         group: Group::Transactions,
-        handler: Handler::Read(watch_states),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, watch_states)
     },
     Command {
         name: "_copies",
         arity: -1,
         flags: READONLY | INTERNAL,
         group: Group::Transactions,
-        handler: Handler::Read(copies),
-        ..DEFAULT
+        ..DEFAULT.read(Returns::Part, Pages::None, copies)
     },
     Command {
         name: "multi",
-        flags: FAST | Flag::AllowBusy as u32 | UNSCRIPTED,
+        flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
         group: Group::Transactions,
         since: "1.2.0",
         summary: "Begins a transaction: what follows is queued.",
-        handler: Handler::Node(NodeCommand::Multi),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Multi)
     },
     Command {
         name: "exec",
-        flags: Flag::SkipSlowlog as u32 | UNSCRIPTED,
+        flags: Flag::SkipSlowlog as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
         group: Group::Transactions,
         since: "1.2.0",
         complexity: "That of the queued commands",
         summary: "Runs the queued commands as one.",
-        handler: Handler::Node(NodeCommand::Exec),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Exec)
     },
     Command {
         name: "discard",
-        flags: FAST | Flag::AllowBusy as u32 | UNSCRIPTED,
+        flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
         group: Group::Transactions,
         since: "2.0.0",
         complexity: "O(N) where N is the number of queued commands",
         summary: "Drops the queued commands.",
-        handler: Handler::Node(NodeCommand::Discard),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Discard)
     },
     Command {
         name: "watch",
         arity: -2,
-        flags: FAST | Flag::AllowBusy as u32 | UNSCRIPTED,
+        flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
         keys: Keys::ALL,
         group: Group::Transactions,
@@ -79,19 +74,17 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "O(1) for each key",
         summary: "Lets the next EXEC fail if one of the keys changes.",
         syntax: "key [key ...]",
-        handler: Handler::Node(NodeCommand::Watch),
         key_uses: &[key_uses::INSPECT],
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Watch)
     },
     Command {
         name: "unwatch",
-        flags: FAST | Flag::AllowBusy as u32 | UNSCRIPTED,
+        flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
         group: Group::Transactions,
         since: "2.2.0",
         summary: "Forgets all watched keys.",
-        handler: Handler::Node(NodeCommand::Unwatch),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Unwatch)
     },
 ];
 

@@ -5,7 +5,7 @@ use bailiwick_frame::{Args, Encoder};
 
 use super::block::milliseconds;
 use super::parse::{integer, integer_within};
-use super::{Category, Command, CommandError, DEFAULT, Flag, Group, Handler, NodeCommand};
+use super::{Category, Command, CommandError, DEFAULT, Flag, Group, NodeCommand};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -16,20 +16,18 @@ pub(super) static COMMANDS: &[Command] = &[
         since: "3.0.0",
         summary: "Waits until so many other members of the group have what the connection wrote.",
         syntax: "numreplicas timeout",
-        handler: Handler::Node(NodeCommand::Wait),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Wait)
     },
     Command {
         name: "waitaof",
         arity: 4,
-        flags: Flag::Noscript as u32,
+        flags: Flag::Noscript as u64,
         categories: Category::Connection as u32,
         group: Group::Generic,
         since: "7.2.0",
         summary: "Waits until what the connection wrote is on disk, here and on so many others.",
         syntax: "numlocal numreplicas timeout",
-        handler: Handler::Node(NodeCommand::Waitaof),
-        ..DEFAULT
+        ..DEFAULT.node(NodeCommand::Waitaof)
     },
 ];
 

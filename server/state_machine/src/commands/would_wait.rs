@@ -3,8 +3,10 @@
 
 use bailiwick_frame::{Args, Encoder, Protocol};
 
+use super::Change;
 use super::block::is_too_long;
 use super::{Command, CommandError, Group, Handler, ReadContext, block_list, sorted_set, stream};
+use super::{SourceUse, Sources};
 use crate::waiters::{AwaitedType, Awaits};
 
 /// Returns what a request with a valid time-out would wait for; `None` if it would be answered or
@@ -17,19 +19,22 @@ pub(crate) fn would_wait(
     if is_too_long(args) {
         return None;
     }
-    let awaits = match (command.handler, command.group) {
-        (Handler::Read(handler), _) => {
-            let (mut reply, room) = (Vec::new(), 0_usize);
-            let out = &mut Encoder::limited(&mut reply, Protocol::Resp2, &room);
-            return match handler(context, args, out) {
-                Err(CommandError::Blocks(awaits)) => Some(*awaits),
-                _ => None,
-            };
-        }
-        (_, Group::Stream) => return stream::would_wait_in_group(context, args),
-        (_, Group::List) => block_list::awaits_of(command, args)?,
-        (_, Group::SortedSet) => sorted_set::block::awaits_of(command, args)?,
-        _ => return None,
+    if let Handler::Read(handler) = command.handler {
+        let (mut reply, room) = (Vec::new(), 0_usize);
+        let out = &mut Encoder::limited(&mut reply, Protocol::Resp2, &room);
+        return match handler(context, args, out) {
+            Err(CommandError::Blocks(awaits)) => Some(*awaits),
+            _ => None,
+        };
+    }
+    if command.group == Group::Stream {
+        return stream::would_wait_in_group(context, args);
+    }
+    let sources = Sources::of(command, args, context.now_ms)?;
+    let keys = (0..=sources.last()).map(|it| sources.key(it));
+    let awaits = match sources.usage {
+        SourceUse::PopSortedSet => sorted_set::block::for_sets(keys),
+        _ => block_list::for_lists(keys),
     };
     let mut keys = awaits.keys.iter();
     let are_absent = keys.all(|key| {
@@ -57,13 +62,11 @@ impl Supply {
     #[must_use]
     pub fn of(command: &Command, args: Args<'_>) -> Self {
         let behind_key = args.len().saturating_sub(2);
-        match command.name {
-            _ if !matches!(command.handler, Handler::Write(_)) => Self::Nothing,
-            "lpush" | "rpush" => Self::Elements(AwaitedType::List, behind_key),
-            "zadd" | "zincrby" => Self::Elements(AwaitedType::SortedSet, behind_key / 2),
-            "lpop" | "rpop" | "lrem" | "ltrim" | "zpopmin" | "zpopmax" | "zrem" | "xack"
-            | "xclaim" | "xautoclaim" | "xreadgroup" | "xdel" | "xtrim" => Self::Nothing,
-            _ => Self::Unknown,
+        match command.change {
+            Change::None | Change::Shrinks | Change::Edits => Self::Nothing,
+            Change::Pushes => Self::Elements(AwaitedType::List, behind_key),
+            Change::Scores => Self::Elements(AwaitedType::SortedSet, behind_key / 2),
+            Change::Removes | Change::Any => Self::Unknown,
         }
     }
 }

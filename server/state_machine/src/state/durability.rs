@@ -4,8 +4,8 @@
 //! that step alone.** A member syncs such an entry before it accepts it, so the entry and all before
 //! it are on the disks of a majority when its reply is produced.
 //!
-//! Every internal write counts as such a step unless `Durability::of_command` says why it may be
-//! lost, so a new command is safe by default.
+//! Every internal write counts as such a step unless its row says that it may be lost,
+//! so a new command is safe by default.
 
 use std::sync::LazyLock;
 
@@ -15,6 +15,7 @@ use memchr::memmem::Finder;
 
 use super::{ItemReader, is_seal, proposals_of};
 use crate::commands::{self, Command, CommandRef, Flag};
+use crate::commands::{Group, TransactionStep};
 
 /// Average size of items from which decoding an entry is faster than searching its bytes.
 const LARGE_ITEM_BYTES: usize = 1024;
@@ -27,7 +28,7 @@ const STAGE_KEY_HEAD: &[u8] = &[5, STAGE_KEY.len() as u8];
 static CANDIDATES: LazyLock<Vec<Vec<CommandRef>>> = LazyLock::new(|| {
     let mut by_length = Vec::new();
     for command in (0..commands::count()).map(commands::by_id) {
-        if command.name == STAGE_KEY || command.has(Flag::Internal) && command.is_write() {
+        if command.has(Flag::Ordered) || command.has(Flag::Internal) && command.is_write() {
             by_length.resize(by_length.len().max(command.name.len() + 1), Vec::new());
             by_length[command.name.len()].push(command);
         }
@@ -83,32 +84,17 @@ impl Durability {
     }
 
     fn of_command(command: &Command) -> Self {
-        match command.name {
-            // A restore is committed after its keys were counted, so none may disappear in between.
-            STAGE_KEY => Self::Ordered,
-            // These carry ordinary requests of clients, which concern one group.
-            "_as" | "_given" | "_recheck" | "_deldumped" | "_block" | "_blockgrow" | "_look"
-            | "_unblock" | "_forsake" => Self::Configured,
-            // The entries of a joint commit share one record.
-            "_calls" => Self::Configured,
-            // The leader trims a feed again.
-            "_trimfeed" => Self::Configured,
-            // A reservation only prevents starvation, and a verdict that reappears is delivered again.
-            "_reserve" | "_hold" | "_forget" => Self::Configured,
-            // `_COMMIT` verifies the imported keys, and syncs them.
-            "_import" => Self::Configured,
-            "_prepare" if injected_bug::is_on(InjectedBug::PrepareNotSynced) => Self::Configured,
-            "_decide" if injected_bug::is_on(InjectedBug::DecisionNotSynced) => Self::Configured,
-            "_release" if injected_bug::is_on(InjectedBug::ReleaseNotSynced) => Self::Configured,
-            "_prepare" | "_prepareremoval" | "_decide" | "_decideremoval" | "_decidescript"
-            | "_release" | "_resolve" => {
-                match injected_bug::is_on(InjectedBug::TransactionsNotSynced) {
-                    true => Self::Configured,
-                    false => Self::Ordered,
-                }
-            }
-            "_follow" => Self::Ordered,
-            _ => Self::Synced,
+        let is_broken = match TransactionStep::of(command) {
+            Some(TransactionStep::Prepare) => injected_bug::is_on(InjectedBug::PrepareNotSynced),
+            Some(TransactionStep::Decide) => injected_bug::is_on(InjectedBug::DecisionNotSynced),
+            Some(TransactionStep::Release) => injected_bug::is_on(InjectedBug::ReleaseNotSynced),
+            _ => false,
+        } || command.group == Group::Transactions
+            && injected_bug::is_on(InjectedBug::TransactionsNotSynced);
+        match () {
+            () if command.has(Flag::Ordered) && !is_broken => Self::Ordered,
+            () if command.has(Flag::Ordered) || command.has(Flag::Unsynced) => Self::Configured,
+            () => Self::Synced,
         }
     }
 }

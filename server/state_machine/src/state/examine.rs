@@ -8,7 +8,7 @@ use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::entry::{ItemReader, LoggedItem, with_refusals};
-use super::{MAX_DATABASES, State, as_sent, is_removal};
+use super::{MAX_DATABASES, State, as_sent};
 use crate::commands::block::has_arrived;
 use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag, ReplyTally, returns_data};
 
@@ -91,11 +91,11 @@ pub fn is_of_clients(proposal: &[u8]) -> bool {
     has_only(proposal, |command| !command.has(Flag::Internal))
 }
 
-/// Whether all writes in this encoded proposal are [removals](is_removal). False if it is malformed.
+/// Whether all writes in this encoded proposal are removals. False if it is malformed.
 #[must_use]
 pub fn only_removes(proposal: &[u8]) -> bool {
     has_only(proposal, |command| {
-        !command.is_write() || is_removal(command)
+        !command.is_write() || command.only_removes()
     })
 }
 

@@ -27,7 +27,6 @@ mod origins;
 mod outlet;
 mod read_view;
 pub mod readers;
-mod removals;
 mod restoring;
 mod serve;
 #[cfg(test)]
@@ -68,7 +67,6 @@ pub use handoff::{ExportPosition, Exported};
 pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
 pub use read_view::{ReadView, TransactionRefusal, as_step};
-pub use removals::{is_removal, removes};
 pub use restoring::{commits_in, put_restored_head};
 
 pub use crate::commands::reply_end::{end_reply, refuse, replace_reply};

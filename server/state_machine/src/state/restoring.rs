@@ -8,6 +8,7 @@ use bailiwick_keyspace::{Entry, Keyspace, Stamp};
 
 use super::{EntryHead, ItemReader, Origins, State, execute_single};
 use crate::commands::{Outcome, ScriptInput};
+use crate::commands::{TransactionStep, lookup_logged};
 use crate::waiters::Waiters;
 
 impl State {
@@ -93,7 +94,8 @@ pub fn commits_in(entry: &[u8]) -> Option<Vec<TransactionId>> {
         while let Some(item) = reader.next_item().ok()? {
             for args in item.calls().map(|call| reader.args(call)) {
                 if args.len() == 3
-                    && args.arg(0).eq_ignore_ascii_case(b"_RELEASE")
+                    && lookup_logged(args)
+                        .is_ok_and(|it| TransactionStep::of(&it) == Some(TransactionStep::Release))
                     && matches!(Verdict::decode(args.arg(2)), Some((Verdict::Commit(_), _)))
                 {
                     ids.extend(TransactionId::parse(args.arg(1)));

@@ -2,7 +2,6 @@
 
 use bailiwick_replication::{Level, WalError};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Shortage};
-use bailiwick_state_machine::state::is_removal;
 
 use crate::proposal::{Item, Proposal, Transaction, TransactionStep};
 
@@ -23,11 +22,11 @@ pub(crate) fn hindrance(error: &WalError) -> &'static str {
 /// Whether a proposal has a command or transaction that only removes data.
 pub(crate) fn has_removal(proposal: &Proposal) -> bool {
     proposal.request.items.iter().any(|item| match item {
-        Item::Command { command, .. } => is_removal(*command),
+        Item::Command { command, .. } => command.only_removes(),
         Item::Transaction(transaction) => {
             let mut commands = transaction.commands();
             transaction.has_write()
-                && commands.all(|(command, ..)| !command.is_write() || is_removal(command))
+                && commands.all(|(command, ..)| !command.is_write() || command.only_removes())
         }
         Item::Expire(_) => false,
     })
@@ -50,7 +49,7 @@ pub(crate) struct Refusals {
 
 impl Refusals {
     pub(crate) fn of(&self, command: CommandRef) -> Option<&CommandError> {
-        if !command.is_write() || self.spares_removals && is_removal(command) {
+        if !command.is_write() || self.spares_removals && command.only_removes() {
             return None;
         }
         if self.above.is_some_and(|level| command.since() > level) {

@@ -10,16 +10,15 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Keyspace, LOOK_AHEAD, ObjectRef, ValueRef};
 
+use super::TransactionStep;
 use super::pages::has_steps;
 use super::part::ParsedPart;
 use super::scratch::write_step;
-use crate::commands::{Command, CommandError, Flag, WriteContext, limits};
+use crate::commands::{Command, CommandError, WriteContext, limits};
 
 /// Whether a request is the part of a batch.
 pub(crate) fn carries_batch(command: &Command, args: Args<'_>) -> bool {
-    command.has(Flag::Internal)
-        && has_steps(command)
-        && TransactionPart::decode(args.arg(1)).is_some_and(|it| it.batch.is_some())
+    has_steps(command) && TransactionPart::decode(args.arg(1)).is_some_and(|it| it.batch.is_some())
 }
 
 /// If a request [runs its steps directly](run_direct), visits them with their databases, and returns
@@ -30,7 +29,7 @@ pub(crate) fn visit_batch_steps(
     args: Args<'_>,
     visit: &mut dyn FnMut(usize, &Command, Args<'_>),
 ) -> bool {
-    if command.name.starts_with("_decide")
+    if TransactionStep::of(command) == Some(TransactionStep::Decide)
         && let Ok(part) = ParsedPart::parse(args, keyspace, Level::CURRENT)
         && part.is_self_contained_batch()
     {

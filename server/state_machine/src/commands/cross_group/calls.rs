@@ -131,9 +131,9 @@ pub(super) fn run_like(
                 chance: Some(&chance),
                 ..ctx.reader()
             };
-            match (command.parent, command.name) {
-                ("memory", "usage") if call.is_scripted => estimated_usage(&reader, args, out),
-                _ => pages::run_read(&reader, command, handler, args, out),
+            match command.has(Flag::Estimated) && call.is_scripted {
+                true => estimated_usage(&reader, args, out),
+                false => pages::run_read(&reader, command, handler, args, out),
             }
         }
         Handler::Node(_) | Handler::Container => Err(MALFORMED),

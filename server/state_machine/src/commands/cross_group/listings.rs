@@ -15,10 +15,11 @@ use bailiwick_ids::GroupId;
 use bailiwick_keyspace::Keyspace;
 
 use super::router::{RoutedCommand, RoutedReply};
+use crate::commands::FanOut;
 use crate::commands::authority::{MALFORMED, number};
 use crate::commands::glob::Glob;
 use crate::commands::scan::{POSITIONS, ScanOptions, Walk, parse_cursor, write_head};
-use crate::commands::{Command, CommandError, Keys};
+use crate::commands::{Command, CommandError};
 
 const RANGE: &[u8] = b"_RANGE";
 const OTHERS: &[u8] = b"_OTHERS";
@@ -34,17 +35,18 @@ type ListedKeys = BTreeSet<(u64, Key)>;
 /// Whether a command lists, counts or samples the keys of a database.
 #[must_use]
 pub fn is_listing(command: &Command) -> bool {
-    command.keys == Keys::None
-        && command.parent.is_empty()
-        && matches!(command.name, "keys" | "scan" | "dbsize" | "randomkey")
+    matches!(
+        command.fan_out,
+        FanOut::Keys | FanOut::Scan | FanOut::Count | FanOut::Random
+    )
 }
 
 /// What all keys begin with that a command about all keys can concern.
 #[must_use]
 pub fn listed_head<'a>(command: &Command, args: Args<'a>) -> &'a [u8] {
-    match command.name {
-        "keys" => Glob::new(args.arg(1)).head(),
-        "scan" => ScanOptions::parse(args, 2, Walk::Keys).map_or(b"", |it| it.head()),
+    match command.fan_out {
+        FanOut::Keys => Glob::new(args.arg(1)).head(),
+        FanOut::Scan => ScanOptions::parse(args, 2, Walk::Keys).map_or(b"", |it| it.head()),
         _ => b"",
     }
 }
@@ -129,10 +131,10 @@ impl RoutedCommand<'_, '_> {
             .source
             .listing(self.template.database, listed_head(command, args));
         let (groups, all) = census.map_err(|it| self.router.stop(it))?;
-        let (cursor, found) = match command.name {
-            "dbsize" => return self.count_keys(&groups),
-            "randomkey" => return self.random_key(&groups, all),
-            "keys" => (
+        let (cursor, found) = match command.fan_out {
+            FanOut::Count => return self.count_keys(&groups),
+            FanOut::Random => return self.random_key(&groups, all),
+            FanOut::Keys => (
                 None,
                 self.keys_in(&groups, 0..POSITIONS, &[b"MATCH", args.arg(1)])?,
             ),

@@ -4,10 +4,12 @@ use bailiwick_frame::{Args, Encoder};
 
 use super::{PART, apply_verdict, id_at};
 use crate::commands::authority::group_at;
+use crate::commands::flags::KEEPS_KEYS;
 use crate::commands::flags::{INTERNAL, READONLY};
-use crate::commands::{Command, Flag, Handler, Keys, Outcome, ReadContext, WriteContext};
+use crate::commands::{Change, Family, Pages, Returns};
+use crate::commands::{Command, Flag, Keys, Outcome, ReadContext, WriteContext};
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     keys: Keys::None,
     ..PART
 };
@@ -17,30 +19,29 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "_attempts",
         arity: -1,
-        flags: READONLY | INTERNAL | Flag::Level7 as u32,
-        handler: Handler::Read(attempts),
-        ..ROW
+        flags: READONLY | INTERNAL | Flag::Level7 as u64,
+        ..ROW.read(Returns::Part, Pages::None, attempts)
     },
     // id.. -> a `Remnant` for each, as a byte.
     Command {
         name: "_disown",
         arity: -2,
-        handler: Handler::Write(disown),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, disown)
     },
     // id verdict -> OK. Like `_RELEASE`, also for an attempt that is disowned.
     Command {
         name: "_conclude",
         arity: 3,
-        handler: Handler::Write(apply_verdict),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, apply_verdict)
     },
     // group -> OK. Drops the verdicts for it.
     Command {
         name: "_writeoff",
         arity: 2,
-        handler: Handler::Write(write_off),
-        ..ROW
+        flags: ROW.flags | KEEPS_KEYS,
+        ..ROW.write(Change::Removes, Returns::Short, Pages::None, write_off)
     },
 ];
 

@@ -63,9 +63,11 @@ pub use whole_group::needs_whole_groups;
 use super::authority::{MALFORMED, group_at};
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::{
-    Command, CommandError, CountersMark, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext,
+    Command, CommandError, CountersMark, DEFAULT, Flag, Group, Keys, Outcome, ReadContext,
     WriteContext,
 };
+use crate::commands::flags::{KEEPS_KEYS, ORDERED, UNSYNCED};
+use crate::commands::{Change, Family, Pages, Returns};
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::transactions::{
     CommitRecord, HELD_FUNCTIONS, PartReport, PreparedPart, Priority, RESERVED_MS, RivalQuestion,
@@ -79,9 +81,9 @@ use scratch::{Scratch, read_step};
 const DISOWNED: CommandError =
     CommandError::text("TRYAGAIN the transaction is left to PREFIX RECLAIM; repeat that order");
 
-const PART: Command = Command {
+const PART: Family = Family {
     arity: -3,
-    flags: WRITE | INTERNAL | Flag::Level7 as u32,
+    flags: WRITE | INTERNAL | Flag::Level7 as u64,
     keys: Keys::counted(2),
     group: Group::Transactions,
     ..DEFAULT
@@ -90,87 +92,87 @@ const PART: Command = Command {
 pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_prepare",
-        handler: Handler::Write(prepare),
-        ..PART
+        flags: PART.flags | ORDERED,
+        ..PART.write(Change::Any, Returns::Carried, Pages::OF_PART, prepare)
     },
     Command {
         name: "_prepareremoval",
-        handler: Handler::Write(prepare),
-        ..PART
+        flags: PART.flags | ORDERED,
+        ..PART.write(Change::Removes, Returns::Carried, Pages::OF_PART, prepare)
     },
     Command {
         name: "_decide",
-        handler: Handler::Write(decide),
-        ..PART
+        flags: PART.flags | ORDERED,
+        ..PART.write(Change::Any, Returns::Carried, Pages::OF_PART, decide)
     },
     Command {
         name: "_decideremoval",
-        handler: Handler::Write(decide),
-        ..PART
+        flags: PART.flags | ORDERED,
+        ..PART.write(Change::Removes, Returns::Carried, Pages::OF_PART, decide)
     },
     Command {
         name: "_decidescript",
+        flags: PART.flags | ORDERED,
         group: Group::Scripting,
-        handler: Handler::Write(decide),
-        ..PART
+        ..PART.write(Change::Any, Returns::Script, Pages::OF_PART, decide)
     },
     Command {
         name: "_peek",
-        flags: READONLY | INTERNAL | Flag::Level7 as u32,
-        handler: Handler::Read(peek),
-        ..PART
+        flags: READONLY | INTERNAL | Flag::Level7 as u64,
+        ..PART.read(Returns::Carried, Pages::OF_PART, peek)
     },
     Command {
         name: "_reserve",
-        handler: Handler::Write(reserve),
-        ..PART
+        flags: PART.flags | KEEPS_KEYS | UNSYNCED,
+        ..PART.write(Change::Removes, Returns::Short, Pages::Unread, reserve)
     },
     Command {
         name: "_rivals",
         arity: 2,
         keys: Keys::None,
-        flags: READONLY | INTERNAL | Flag::Level8 as u32,
-        handler: Handler::Read(rivals),
-        ..PART
+        flags: READONLY | INTERNAL | Flag::Level8 as u64,
+        ..PART.read(Returns::Part, Pages::None, rivals)
     },
     Command {
         name: "_hold",
-        flags: WRITE | INTERNAL | Flag::Level8 as u32,
-        handler: Handler::Write(hold),
-        ..PART
+        flags: WRITE | INTERNAL | Flag::Level8 as u64 | KEEPS_KEYS | UNSYNCED,
+        ..PART.write(Change::Removes, Returns::Short, Pages::Unread, hold)
     },
     Command {
         name: "_try",
-        flags: READONLY | INTERNAL | Flag::Level8 as u32,
-        handler: Handler::Read(rehearsal::try_calls),
-        ..PART
+        flags: READONLY | INTERNAL | Flag::Level8 as u64,
+        ..PART.read(Returns::Carried, Pages::OF_TRY, rehearsal::try_calls)
     },
     Command {
         name: "_calls",
-        flags: WRITE | INTERNAL | Flag::Level8 as u32,
-        handler: Handler::Write(joint::apply_calls),
-        ..PART
+        flags: WRITE | INTERNAL | Flag::Level8 as u64 | UNSYNCED,
+        ..PART.write(
+            Change::Any,
+            Returns::Carried,
+            Pages::OF_CALLS,
+            joint::apply_calls,
+        )
     },
     Command {
         name: "_release",
         arity: 3,
+        flags: PART.flags | KEEPS_KEYS | ORDERED,
         keys: Keys::None,
-        handler: Handler::Write(release),
-        ..PART
+        ..PART.write(Change::Removes, Returns::Short, Pages::None, release)
     },
     Command {
         name: "_resolve",
         arity: 3,
+        flags: PART.flags | KEEPS_KEYS | ORDERED,
         keys: Keys::None,
-        handler: Handler::Write(resolve),
-        ..PART
+        ..PART.write(Change::Removes, Returns::Short, Pages::None, resolve)
     },
     Command {
         name: "_forget",
         arity: -1,
+        flags: PART.flags | KEEPS_KEYS | UNSYNCED,
         keys: Keys::None,
-        handler: Handler::Write(forget),
-        ..PART
+        ..PART.write(Change::Removes, Returns::Short, Pages::None, forget)
     },
 ];
 
@@ -206,12 +208,42 @@ impl PartCommand {
     }
 }
 
+/// The part that an internal command plays in a transaction across groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionStep {
+    Peek,
+    Prepare,
+    Decide,
+    /// Reserves keys, or rehearses calls.
+    Reserve,
+    Release,
+    Forget,
+}
+
+impl TransactionStep {
+    /// `None` for other commands.
+    #[must_use]
+    pub fn of(command: &Command) -> Option<Self> {
+        Some(match command.name {
+            _ if !command.has(Flag::Internal) => return None,
+            "_peek" => Self::Peek,
+            "_prepare" | "_prepareremoval" => Self::Prepare,
+            "_decide" | "_decideremoval" | "_decidescript" => Self::Decide,
+            "_reserve" | "_hold" | "_try" => Self::Reserve,
+            "_release" => Self::Release,
+            "_forget" => Self::Forget,
+            _ => return None,
+        })
+    }
+}
+
 /// Whether a command runs although its keys are locked, in order to reserve them or to rehearse.
 pub(super) fn handles_locks(command: &Command) -> bool {
-    ["_prepare", "_decide", "_reserve"]
-        .iter()
-        .any(|name| command.name.starts_with(name))
-        || matches!(command.name, "_hold" | "_try")
+    use TransactionStep::{Decide, Prepare, Reserve};
+    matches!(
+        TransactionStep::of(command),
+        Some(Prepare | Decide | Reserve)
+    )
 }
 
 fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -11,6 +11,7 @@ use super::finds_keys;
 use super::pages::has_steps;
 use super::part::{ParsedPart, PartStep};
 use crate::commands::Command;
+use crate::commands::{Flag, Pages};
 
 /// These keys of a request; none unless it is a part.
 pub(crate) fn overwritten_keys<'a>(
@@ -44,8 +45,10 @@ impl<'a> ParsedPart<'a> {
 
 fn overwrites(step: &PartStep<'_>) -> bool {
     let is_lifetime = |it: &[u8]| it.eq_ignore_ascii_case(b"ex") || it.eq_ignore_ascii_case(b"px");
-    match step.command.name {
-        "set" => step.args.len() <= 5 && step.args.get(3).is_none_or(is_lifetime),
-        name => matches!(name, "setex" | "psetex" | "mset" | "del" | "unlink"),
-    }
+    let (command, args) = (step.command, step.args);
+    command.has(Flag::Overwrites)
+        && match command.pages {
+            Pages::UnreadUnless(_) => args.len() <= 5 && args.get(3).is_none_or(is_lifetime),
+            _ => true,
+        }
 }

@@ -5,24 +5,27 @@ use bailiwick_frame::Args;
 use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Keyspace, PageNeeds, Unreadable};
 
+use super::TransactionStep;
 use super::calls::parse_call;
 use super::part::ParsedPart;
 use crate::commands::Command;
+use crate::commands::Pages;
 use crate::commands::pages::{Consumed, HELD_BYTES, PageRequest, visit_requests};
 
+impl Pages {
+    pub(crate) const OF_PART: Self = Self::Carried(visit_part);
+    pub(crate) const OF_TRY: Self = Self::Carried(visit_try);
+    pub(crate) const OF_CALLS: Self = Self::Carried(super::visit_logged_calls);
+}
+
 /// Whether a command runs the steps of a part.
-pub(in crate::commands) fn has_steps(command: &Command) -> bool {
-    ["_prepare", "_decide", "_peek"]
-        .iter()
-        .any(|name| command.name.starts_with(name))
+pub(super) fn has_steps(command: &Command) -> bool {
+    use TransactionStep::{Decide, Peek, Prepare};
+    matches!(TransactionStep::of(command), Some(Prepare | Decide | Peek))
 }
 
 /// Like [`visit_requests`], for such a command.
-pub(in crate::commands) fn visit_part(
-    keyspace: &Keyspace,
-    args: Args<'_>,
-    visit: &mut dyn FnMut(&Entry, PageRequest<'_>),
-) {
+fn visit_part(keyspace: &Keyspace, args: Args<'_>, visit: &mut dyn FnMut(&Entry, PageRequest<'_>)) {
     let Ok(part) = ParsedPart::parse(args, keyspace, Level::CURRENT) else {
         return;
     };
@@ -63,17 +66,18 @@ fn visit_loan(
     for key_at in part.kept().len()..part.keys.len() {
         let args = part.keys.from(key_at).before(1);
         for (_, entry) in part.entries(args.iter(), keyspace, i64::MIN) {
-            let name = if (1..=max_bytes).contains(&entry.page_usage().disk_bytes) {
-                "dump"
+            let pages = if (1..=max_bytes).contains(&entry.page_usage().disk_bytes) {
+                Pages::All
             } else if part.value_bytes().is_some() && entry.is_paged() {
-                PageRequest::SIZE_CHECK
+                Pages::IfSmall
             } else {
                 continue;
             };
             visit(
                 entry,
                 PageRequest {
-                    name,
+                    pages,
+                    is_write: false,
                     args,
                     key_at: 0,
                 },
@@ -83,11 +87,7 @@ fn visit_loan(
 }
 
 /// Like [`visit_requests`], for the calls of `_TRY`.
-pub(in crate::commands) fn visit_try(
-    keyspace: &Keyspace,
-    args: Args<'_>,
-    visit: &mut dyn FnMut(&Entry, PageRequest<'_>),
-) {
+fn visit_try(keyspace: &Keyspace, args: Args<'_>, visit: &mut dyn FnMut(&Entry, PageRequest<'_>)) {
     if let Some(request) = TryRequest::decode(args.arg(1)) {
         visit_calls(keyspace, &request.calls, visit);
     }

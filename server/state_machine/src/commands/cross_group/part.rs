@@ -225,7 +225,8 @@ impl<'a> ParsedPart<'a> {
                 loan.keys.contains(&key) || self.called_in(index).iter().any(|it| **it == *key)
             })
         };
-        matches!(step.command.name, "rename" | "renamenx" | "smove")
+        step.command.has(Flag::Moves)
+            && !step.command.may_grow()
             && lender(1) != lender(2)
             && lender(2).map_or(is_full, |_| self.head.lacks_memory)
     }

@@ -11,6 +11,8 @@ use super::calls::KeyPlace;
 use super::router::{RoutedCommand, RoutedReply};
 use crate::commands::stream::no_group_to_read;
 use crate::commands::{Command, CommandError, SourceUse, Sources};
+use crate::commands::{Returns, Split};
+use bailiwick_frame::ErrorCode;
 
 /// What an array or map with one item has behind its header.
 fn only_item(reply: &[u8]) -> Option<&[u8]> {
@@ -21,9 +23,9 @@ fn only_item(reply: &[u8]) -> Option<&[u8]> {
 impl RoutedCommand<'_, '_> {
     pub(super) fn divide(&mut self, command: &Command, args: Args<'_>) -> RoutedReply {
         let keys = Vec::from_iter(command.keys.indexes(args).map(|at| args.arg(at)));
-        let number = match command.name {
-            "del" | "unlink" | "exists" | "touch" => self.sum(args.arg(0), &keys)?,
-            "mget" => {
+        let number = match command.split {
+            Split::Sum => self.sum(args.arg(0), &keys)?,
+            Split::Each => {
                 let mut reply = self.encode(|out| out.array(keys.len()));
                 let null = self.encode(|out| out.null());
                 for key in keys {
@@ -33,20 +35,20 @@ impl RoutedCommand<'_, '_> {
                 }
                 return Ok(reply);
             }
-            name @ ("mset" | "msetnx") if args.len().is_multiple_of(2) => {
-                return Err(CommandError::arity(name));
+            Split::Pairs | Split::PairsIfAbsent if args.len().is_multiple_of(2) => {
+                return Err(CommandError::arity(command.name));
             }
-            "msetnx" if self.sum(b"EXISTS", &keys)? > 0 => 0,
-            name @ ("mset" | "msetnx") => {
+            Split::PairsIfAbsent if self.sum(b"EXISTS", &keys)? > 0 => 0,
+            Split::Pairs | Split::PairsIfAbsent => {
                 for at in command.keys.indexes(args) {
                     self.piece(&[b"SET", args.arg(at), args.arg(at + 1)])?;
                 }
-                if name == "mset" {
+                if command.split == Split::Pairs {
                     return Ok(self.encode(|out| out.ok()));
                 }
                 1
             }
-            "smove" => self.move_member(args.arg(1), args.arg(2), args.arg(3))?,
+            Split::Member => self.move_member(args.arg(1), args.arg(2), args.arg(3))?,
             _ => return self.divide_sources(command, args, &keys),
         };
         Ok(self.encode(|out| out.integer(number)))
@@ -96,7 +98,7 @@ impl RoutedCommand<'_, '_> {
         let sources = match Sources::of(command, args, self.ctx.now_ms) {
             Some(sources) if sources.is_divisible() => sources,
             // These report a wrong syntax before they look at a key.
-            None if command.name.contains("pop") || command.name.ends_with("lmove") => {
+            None if command.returns == Returns::Popped => {
                 return self.run_at_hand(command, args);
             }
             _ => return Err(self.router.stop(self.router.source.needs_values(keys))),
@@ -108,7 +110,7 @@ impl RoutedCommand<'_, '_> {
             SourceUse::ReadGroup { group, .. } => {
                 for &key in keys {
                     match self.piece(&[b"XPENDING", key, group, b"-", b"+", b"0"]) {
-                        Err(error) if error.to_string().starts_with("NOGROUP") => {
+                        Err(error) if error.code() == ErrorCode::NoGroup => {
                             return Err(no_group_to_read(key, group));
                         }
                         checked => checked?,

@@ -6,7 +6,9 @@
 use bailiwick_frame::Args;
 use bailiwick_keyspace::Entry;
 
+use crate::commands::Returns;
 use crate::commands::authority::number;
+use crate::commands::pop::Pop;
 use crate::commands::{Command, CommandError, Flag, ReadContext};
 
 const MAX_ESTIMATED_BYTES: usize = 8 << 20;
@@ -18,20 +20,13 @@ const ONE_ELEMENT: &[u8] = b"1";
 /// The probe's word for how much of its values a step may reply with; `None` if nothing, or unknown.
 #[must_use]
 pub fn reply_extent<'a>(command: &Command, args: Args<'a>) -> Option<&'a [u8]> {
-    let has_element = match command.name {
-        "set" => (args.iter().skip(3)).any(|it| it.eq_ignore_ascii_case(b"get")),
-        "getbit" => false,
-        "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" if args.len() == 3 => return args.get(2),
-        "lmpop" | "blmpop" | "zmpop" | "bzmpop"
-            if args.arg(args.len() - 2).eq_ignore_ascii_case(b"count") =>
-        {
-            return args.get(args.len() - 1);
-        }
-        _ if command.runs_script() => false,
-        _ if !command.is_write() && !command.has(Flag::Fast) => return Some(WHOLE_VALUE),
-        name => ["get", "pop", "lmove"].iter().any(|it| name.contains(it)),
-    };
-    has_element.then_some(ONE_ELEMENT)
+    match command.returns_for(args) {
+        Returns::Short | Returns::Script => None,
+        // A count is the last argument of a pop.
+        Returns::Popped if Pop::of(command, args)?.count > 1 => args.get(args.len() - 1),
+        _ if !command.is_write() && !command.has(Flag::Fast) => Some(WHOLE_VALUE),
+        _ => Some(ONE_ELEMENT),
+    }
 }
 
 /// The keys in a probe's words without which the replies fit. Reads nothing from disk.

@@ -12,8 +12,10 @@ use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::Keyspace;
 
 use super::part::PartStep;
+use crate::commands::changes_stage;
 use crate::commands::glob::Glob;
 use crate::commands::{Command, Outcome, StageRequest, WriteContext, check_writable, flush};
+use crate::commands::{FanOut, Flag};
 
 /// Keys with their databases.
 type WrittenKeys = Vec<(usize, Box<[u8]>)>;
@@ -22,10 +24,11 @@ type WrittenKeys = Vec<(usize, Box<[u8]>)>;
 #[must_use]
 pub fn needs_whole_groups(command: &Command) -> bool {
     command.concerns_all_keys()
-        && matches!(
-            command.name,
-            "flushall" | "flushdb" | "swapdb" | "dbsize" | "keys" | "stagebegin" | "stagecommit"
-        )
+        && (matches!(
+            command.fan_out,
+            FanOut::Flush | FanOut::Count | FanOut::Keys
+        ) || command.has(Flag::CrossesDatabases)
+            || changes_stage(command))
 }
 
 /// Begins to note the keys that are written in a scratch keyspace. The part bounds their number.
@@ -72,16 +75,17 @@ impl<'a> WholeGroup<'a> {
         out: &mut Encoder<'_>,
     ) -> Outcome {
         ctx.database = step.database;
-        match step.command.name {
-            "dbsize" => out.integer(self.count(ctx, group) as i64),
-            "keys" => self.list(ctx, group, step.args.arg(1), out),
+        let name = step.command.name;
+        match step.command.fan_out {
+            FanOut::Count => out.integer(self.count(ctx, group) as i64),
+            FanOut::Keys => self.list(ctx, group, step.args.arg(1), out),
             // These are the only step of their transaction, so no other has to see their effect.
-            name @ ("stagebegin" | "stagecommit") => {
+            FanOut::Stage => {
                 let change = StageRequest::parse(name, step.args)?.change(ctx, group.stage_id())?;
                 self.changes.push(DatabaseChange::Stage(change));
                 out.ok();
             }
-            name => {
+            _ => {
                 check_writable(ctx.upstream.mode, &step.command)?;
                 let change = flush::change_of(name, ctx, step.args)?;
                 self.note(change.clone(), take_written(ctx.keyspace), ctx.level);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bailiwick_keyspace::{Entry, HashField};
 
 use super::rules::Executed;
-use crate::commands::{is_option, parse};
+use crate::commands::pages::counted_fields;
 
 /// A server without HPEXPIREAT would discard the whole transaction if it got the command itself.
 const SET_TIMES: &[u8] = b"redis.pcall('HPEXPIREAT',KEYS[1],unpack(ARGV))";
@@ -21,27 +21,17 @@ const RESENT_MAX_BYTES: usize = 4096;
 const SCRIPT_FIELDS: usize = 1000;
 
 impl Executed<'_> {
-    /// A command with `FIELDS count`, followed by `step` arguments for each field.
+    /// Sends the fields behind FIELDS; with a `step` of 2, each is followed by its new value.
     pub(super) fn named_fields(&self, step: usize) {
-        let args = self.args;
-        let at = (2..args.len()).find(|&at| is_option(args, at, "fields"));
-        let count = at.and_then(|at| parse::integer(args.get(at + 1)?).ok());
-        match at.zip(count) {
-            Some((at, count)) => {
-                let names = args.iter().skip(at + 2).step_by(step);
-                self.fields(&Vec::from_iter(names.take(count as usize)));
-            }
-            None => self.all_values(),
-        }
+        self.fields(&Vec::from_iter(counted_fields(self.args, step)), step == 2);
     }
 
     /// Sends fields of the first key as they are now.
-    pub(super) fn fields(&self, names: &[&[u8]]) {
+    pub(super) fn fields(&self, names: &[&[u8]], sets_values: bool) {
         let key = self.args.arg(1);
         let Some(hash) = self.ctx.peek(key).and_then(Entry::as_hash) else {
             return self.all_values();
         };
-        let sets_values = matches!(self.command.name, "hsetex" | "hincrbyfloat");
         let is_sent = |field: &HashField<'_>| sets_values || field.value.len() <= RESENT_MAX_BYTES;
         let mut absent = Vec::new();
         // In parts, since each field may hold a page.

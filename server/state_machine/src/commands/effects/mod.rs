@@ -25,6 +25,7 @@ pub use recording::{Effects, EntryEffects, MoveAttempt};
 pub(crate) use recording::{EffectsBasis, EffectsMark};
 
 use super::{Command, Group, Outcome, WriteContext, WriteHandler};
+pub(crate) use rules::EffectRule;
 use rules::Executed;
 
 /// Number of keys up to which a flush of one group among several is sent key by key.
@@ -90,7 +91,7 @@ pub(super) fn replaced(ctx: &WriteContext<'_>, key: &[u8]) {
         ctx.counters.effects.account_for(1);
         let executed = Executed {
             ctx,
-            command: &super::DEFAULT,
+            command: &super::DEFAULT.container(&[]),
             args: Args::new(&[], &[]),
             reply: &[],
             changes: 1,

@@ -12,8 +12,84 @@ use crate::commands::json::{has_same_effect_in_redis, written_value};
 use crate::commands::sketch::is_sketch_command;
 use crate::commands::{Command, Flag, Group, StringRef, WriteContext, parse};
 
+/// What a Redis replica gets for a command. If the command has failed, it gets the whole values of the
+/// keys, unless nothing has changed.
+#[derive(Clone, Copy)]
+pub(crate) enum EffectRule {
+    /// The whole values of its keys, which is right for every command.
+    Values,
+    /// Nothing, since it changes no key.
+    None,
+    /// What this function sends, if the command has counted a change.
+    Changed(fn(&Executed<'_>)),
+    /// What this function sends, since the command may change a value without counting it.
+    Always(fn(&Executed<'_>)),
+    /// Deliveries and new consumers, even if the request goes on to wait.
+    GroupRead,
+}
+
+impl EffectRule {
+    /// It extends the string even if all its operations fail, and counts no change then.
+    pub(crate) const UNCOUNTED_REQUEST: Self = Self::Always(|it| it.unchanged());
+    pub(crate) const SWAP: Self = Self::Changed(|it| match it.ctx.authority.serves_all() {
+        true => it.unchanged(),
+        false => it.all_values(),
+    });
+    pub(crate) const EXPIRY: Self = Self::Changed(|it| it.expiry());
+    pub(crate) const COPY: Self = Self::Changed(|it| it.copy());
+    /// The replica may still have an expired key in the other database.
+    pub(crate) const MOVE: Self = Self::Changed(|it| {
+        let database = parse::int32(it.args.arg(2)).expect("MOVE has accepted the number");
+        (it.ctx.counters.effects).delete(database as usize, it.args.arg(1));
+        it.unchanged();
+    });
+
+    // Rounding, the order of equal elements and the options differ between servers.
+    pub(crate) const FIRST_VALUE: Self = Self::Changed(|it| it.value(it.args.arg(1)));
+    pub(crate) const SECOND_VALUE: Self = Self::Changed(|it| it.value(it.args.arg(2)));
+    pub(crate) const STORED_VALUE: Self =
+        Self::Changed(|it| it.keys().skip(1).for_each(|key| it.value(key)));
+
+    pub(crate) const FIELD: Self = Self::Changed(|it| it.fields(&[it.args.arg(2)], true));
+    pub(crate) const FIELD_TIMES: Self = Self::Changed(|it| it.named_fields(1));
+    pub(crate) const FIELD_PAIRS: Self = Self::Changed(|it| it.named_fields(2));
+
+    pub(crate) const POPPED_MEMBERS: Self =
+        Self::Changed(|it| it.send_with(&[b"SREM", it.args.arg(1)], it.replied()));
+    pub(crate) const UNBLOCKED_POP: Self = Self::Changed(|it| it.unblocked(it.replied().take(1)));
+    pub(crate) const UNBLOCKED_MOVE: Self =
+        Self::Changed(|it| it.unblocked(it.args.iter().take(it.args.len() - 1).skip(1)));
+    pub(crate) const UNBLOCKED_MULTI_POP: Self =
+        Self::Changed(|it| it.unblocked(it.args.iter().skip(2)));
+
+    pub(crate) const STREAM_ADD: Self = Self::Changed(|it| it.add());
+    pub(crate) const STREAM_TRIM: Self = Self::Changed(|it| it.trim());
+    pub(crate) const DELETED_ENTRIES: Self = Self::Changed(|it| it.delete_entries());
+    pub(crate) const GROUP: Self = Self::Changed(|it| it.group());
+    pub(crate) const CLAIMED: Self = Self::Always(|it| it.claim());
+    pub(crate) const RETURNED: Self = Self::Changed(|it| it.nack());
+    pub(crate) const PRODUCERS: Self = Self::Changed(|it| it.producers(None));
+    pub(crate) const PRODUCER_RECORD: Self = Self::Changed(|it| it.producer_record());
+
+    pub(crate) const DOCUMENT: Self = Self::Changed(|it| it.document());
+    /// As among Redis's own replicas, the estimates of top-k and t-digest may then differ.
+    pub(crate) const SKETCH: Self = Self::Changed(|it| it.unchanged());
+
+    pub(crate) const FUNCTIONS: Self = Self::Always(|it| {
+        if it.ctx.counters.effects.wants_functions() {
+            it.unchanged();
+        }
+    });
+    /// The client's payload may be too new for the replica.
+    pub(crate) const RESTORED_FUNCTIONS: Self = Self::Always(|it| {
+        if it.ctx.counters.effects.wants_functions() {
+            super::replaced_libraries(it.ctx);
+        }
+    });
+}
+
 /// A writing command that has just run.
-pub(super) struct Executed<'a> {
+pub(crate) struct Executed<'a> {
     pub(super) ctx: &'a WriteContext<'a>,
     pub(super) command: &'a Command,
     pub(super) args: Args<'a>,
@@ -29,79 +105,18 @@ impl<'a> Executed<'a> {
         let is_new_filter = is_sketch_command(command)
             && self.ctx.counters.effects.take_new_sketch()
             && matches!(command.group, Group::Bloom | Group::Cuckoo);
-        match (command.parent, command.name) {
-            ("function", _) if is_ok => self.functions(),
-            // These can change a group without counting it, even when the request goes on to wait.
-            ("", "xclaim" | "xautoclaim") if is_ok => self.claim(),
-            ("", "xreadgroup") if adds_consumer || self.changes > 0 => self.read_group(),
-            // It extends the string even if all its operations fail, and counts no change then.
-            ("", "bitfield") if is_ok => self.unchanged(),
+        match command.effects {
+            EffectRule::Always(send) if is_ok => send(self),
+            EffectRule::GroupRead if adds_consumer || self.changes > 0 => self.read_group(),
+            EffectRule::None => {}
             _ if self.changes == 0 => {}
-            ("script", _) => {}
             // The keys of a handoff become visible by a change of the authority, which the
             // receiver of the effects is told of.
             _ if command.has(Flag::Internal) && command.group == Group::Cluster => {}
-            ("", "_arrivals") => {}
-            // These only divide and merge the tables of a group.
-            ("", "_spread" | "_gather" | "_reshape" | "_reshaped" | "_carve" | "_fold") => {}
-            ("xgroup", _) if is_ok => self.group(),
             // The replica would take the parameters from its own settings.
             _ if is_new_filter && self.ctx.keyspace.thresholds.uses_extended() => self.all_values(),
-            // As among Redis's own replicas, the estimates of top-k and t-digest may then differ.
-            _ if is_ok && is_sketch_command(command) => self.unchanged(),
-            _ if is_ok
-                && command.group == Group::Json
-                && has_same_effect_in_redis(command, self.args) =>
-            {
-                self.unchanged()
-            }
-            _ if is_ok && command.group == Group::Json => self.document(),
-            ("", name) if is_ok => self.by_name(name),
-            _ => self.all_values(),
-        }
-    }
-
-    fn by_name(&self, name: &str) {
-        let args = self.args;
-        match name {
-            "append" | "setrange" | "setbit" | "incr" | "decr" | "incrby" | "decrby" | "mset"
-            | "msetnx" | "del" | "unlink" | "rename" | "renamenx" | "pfadd" | "pfcount"
-            | "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby" | "lpush" | "rpush" | "lpushx"
-            | "rpushx" | "lpop" | "rpop" | "lset" | "linsert" | "lrem" | "ltrim" | "lmove"
-            | "rpoplpush" | "lmpop" | "sadd" | "srem" | "smove" | "sinterstore" | "sunionstore"
-            | "sdiffstore" | "zadd" | "zincrby" | "zrem" | "zremrangebyrank"
-            | "zremrangebyscore" | "zremrangebylex" | "zpopmin" | "zpopmax" | "zmpop"
-            | "geoadd" | "xdel" | "xack" | "xsetid" => self.unchanged(),
-            "swapdb" if self.ctx.authority.serves_all() => self.unchanged(),
-            "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex" => self.expiry(),
-            // Rounding, the order of equal elements and the options differ between servers.
-            "zunionstore" | "zinterstore" | "zdiffstore" | "zrangestore" | "geosearchstore"
-            | "pfmerge" => self.value(args.arg(1)),
-            "bitop" => self.value(args.arg(2)),
-            "sort" | "georadius" | "georadiusbymember" => {
-                self.keys().skip(1).for_each(|key| self.value(key));
-            }
-            "hincrbyfloat" => self.fields(&[args.arg(2)]),
-            "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" | "hgetex"
-            | "hgetdel" => self.named_fields(1),
-            "hsetex" => self.named_fields(2),
-            "spop" => self.send_with(&[b"SREM", args.arg(1)], self.replied()),
-            "blpop" | "brpop" | "bzpopmin" | "bzpopmax" => self.unblocked(self.replied().take(1)),
-            "blmove" | "brpoplpush" => self.unblocked(args.iter().take(args.len() - 1).skip(1)),
-            "blmpop" | "bzmpop" => self.unblocked(args.iter().skip(2)),
-            "copy" => self.copy(),
-            // The replica may still have an expired key in the other database.
-            "move" => {
-                let database = parse::int32(args.arg(2)).expect("MOVE has accepted the number");
-                (self.ctx.counters.effects).delete(database as usize, args.arg(1));
-                self.unchanged();
-            }
-            "xadd" => self.add(),
-            "xtrim" => self.trim(),
-            "xnack" => self.nack(),
-            "xcfgset" => self.producers(None),
-            "xidmprecord" => self.producer_record(),
-            "xdelex" | "xackdel" => self.delete_entries(),
+            EffectRule::Changed(send) if is_ok => send(self),
+            _ if is_ok && command.has(Flag::Repeatable) => self.unchanged(),
             _ => self.all_values(),
         }
     }
@@ -185,6 +200,9 @@ impl<'a> Executed<'a> {
     }
 
     fn document(&self) {
+        if has_same_effect_in_redis(self.command, self.args) {
+            return self.unchanged();
+        }
         match written_value(self.ctx, self.command, self.args) {
             Some(text) => self.send(&[b"JSON.SET", self.args.arg(1), self.args.arg(2), &text]),
             None => self.all_values(),
@@ -206,17 +224,6 @@ impl<'a> Executed<'a> {
     /// Converts stored times to those that a replica gets.
     pub(super) fn visible_shift(&self) -> TimeShift {
         TimeShift(self.ctx.keyspace.clock_offset.0)
-    }
-
-    fn functions(&self) {
-        if !self.ctx.counters.effects.wants_functions() {
-            return;
-        }
-        if self.command.name != "restore" {
-            return self.unchanged();
-        }
-        // The client's payload may be too new for the replica.
-        super::replaced_libraries(self.ctx);
     }
 
     pub(super) fn unchanged(&self) {

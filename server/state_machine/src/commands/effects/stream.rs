@@ -10,7 +10,7 @@ use bailiwick_keyspace::rdb::stream_scripts;
 use bailiwick_keyspace::stream::Group;
 use bailiwick_keyspace::{Stream, StreamId};
 
-use super::rules::Executed;
+use super::rules::{EffectRule, Executed};
 use crate::commands::stream::id;
 use crate::commands::stream::nack::NackRequest;
 use crate::commands::{Command, WriteContext, is_option};
@@ -20,7 +20,7 @@ const REQUEST_IDS: usize = 10_000;
 
 /// Whether the request is an XREADGROUP whose consumer does not exist yet.
 pub(super) fn adds_consumer(ctx: &WriteContext<'_>, command: &Command, args: Args<'_>) -> bool {
-    command.name == "xreadgroup"
+    matches!(command.effects, EffectRule::GroupRead)
         && reader(args).is_some_and(|(name, consumer)| {
             let keys = command.keys.indexes(args);
             keys.filter_map(|index| stream_at(ctx, args.arg(index))?.group(name))

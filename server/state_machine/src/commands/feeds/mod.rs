@@ -23,7 +23,9 @@ pub(super) use marks::{adopt_rules, around_flush, mark_thawed};
 use super::authority::MALFORMED;
 use super::context::held;
 use super::flags::{INTERNAL, LEVEL_8, READONLY, WRITE};
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext};
+use super::{Command, CommandError, DEFAULT, Flag, Outcome, ReadContext};
+use crate::commands::flags::UNSYNCED;
+use crate::commands::{Change, Pages, Returns};
 use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_authority::policy::{FEED_DATABASE, Feed, Policies};
 
@@ -32,17 +34,15 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "_checkfeed",
         arity: 3,
-        flags: READONLY | INTERNAL | Flag::Level7 as u32,
-        handler: Handler::Read(check_feed),
-        ..DEFAULT
+        flags: READONLY | INTERNAL | Flag::Level7 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, check_feed)
     },
     // From the leader: stream bytes-to-keep -> OK.
     Command {
         name: "_trimfeed",
         arity: 3,
-        flags: WRITE | INTERNAL | LEVEL_8,
-        handler: Handler::Write(trim::trim_feed),
-        ..DEFAULT
+        flags: WRITE | INTERNAL | LEVEL_8 | UNSYNCED,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, trim::trim_feed)
     },
 ];
 

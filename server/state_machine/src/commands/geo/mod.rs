@@ -17,13 +17,14 @@ use bailiwick_frame::{Args, Encoder, Protocol};
 
 use self::position::Position;
 use super::double::double;
-use super::{Category, Command, CommandError, DEFAULT, Group, Keys, is_option};
+use super::{Category, CommandError, DEFAULT, Group, Keys, is_option};
+use crate::commands::Family;
 
 const NO_UNIT: CommandError =
     CommandError::text("ERR unsupported unit provided. please use M, KM, FT, MI");
 
 /// Common fields of most rows.
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::Geo as u32,
     keys: Keys::FIRST,
     group: Group::Geo,

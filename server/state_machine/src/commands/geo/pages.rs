@@ -1,29 +1,26 @@
 //! The pages that a search for places reads.
 
 use bailiwick_ids::Level;
-use bailiwick_keyspace::{PageNeeds, SortedSetRef};
 
 use super::search_options::{GeoRequest, GeoSyntax};
 use crate::commands::is_option;
-use crate::commands::pages::PageRequest;
+use crate::commands::pages::{Pages, SortedSetProbe};
 use crate::commands::sorted_set::bounds::ScoreRange;
 
+impl Pages {
+    pub(crate) const AREA: Self = Self::SortedSet(|it| need_search(it, GeoSyntax::Search, 1));
+    pub(crate) const STORED_AREA: Self =
+        Self::SortedSet(|it| need_search(it, GeoSyntax::SearchStore, 2));
+    pub(crate) const RADIUS: Self =
+        Self::SortedSet(|it| need_search(it, GeoSyntax::Radius { stores: true }, 1));
+    pub(crate) const MEMBER_RADIUS: Self =
+        Self::SortedSet(|it| need_search(it, GeoSyntax::RadiusByMember { stores: true }, 1));
+}
+
 /// Returns `None` if the request is no valid search in this set, or its center is not known yet.
-pub(in crate::commands) fn need_search(
-    set: SortedSetRef<'_>,
-    request: PageRequest<'_>,
-    needs: &mut PageNeeds,
-) -> Option<()> {
-    let form = match (request.name, request.key_at) {
-        ("geosearch", _) => GeoSyntax::Search,
-        ("geosearchstore", 2) => GeoSyntax::SearchStore,
-        ("georadius" | "georadius_ro", 1) => GeoSyntax::Radius { stores: true },
-        ("georadiusbymember" | "georadiusbymember_ro", 1) => {
-            GeoSyntax::RadiusByMember { stores: true }
-        }
-        _ => return None,
-    };
-    let (pages, args) = (set.pages()?, request.args);
+fn need_search(probe: &mut SortedSetProbe<'_>, form: GeoSyntax, source_at: usize) -> Option<()> {
+    (probe.key_at == source_at).then_some(())?;
+    let (set, pages, args, needs) = (probe.set, probe.pages, probe.args, &mut *probe.needs);
     // Parsing looks up the member at the center.
     for at in 2..args.len() {
         let is_center = match form {

@@ -5,24 +5,25 @@ use bailiwick_keyspace::{SortedSet, SortedSetRef};
 
 use super::position::Position;
 use super::{ROW, position, unit_m, write_distance, write_position};
+use crate::commands::Event;
+use crate::commands::flags::REPEATABLE;
 use crate::commands::flags::{DENYOOM, READONLY, WRITE};
 use crate::commands::key_uses;
 use crate::commands::sorted_set::add::{ZaddOptions, add_members};
-use crate::commands::{
-    Command, CommandError, Handler, Outcome, ReadContext, WriteContext, is_option,
-};
+use crate::commands::{Change, Pages, Returns};
+use crate::commands::{Command, CommandError, Outcome, ReadContext, WriteContext, is_option};
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "geoadd",
         arity: -5,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | REPEATABLE,
         complexity: "O(log(N)) for each place, N being the size of the sorted set",
         summary: "Adds places to a sorted set, or moves those that are there.",
         syntax: "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
-        handler: Handler::Write(geoadd),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        event: Event::As("zadd"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::PLACES, geoadd)
     },
     Command {
         name: "geodist",
@@ -30,9 +31,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: READONLY,
         summary: "Tells the distance between two places.",
         syntax: "key member1 member2 [M | KM | FT | MI]",
-        handler: Handler::Read(geodist),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::TWO_SCORES, geodist)
     },
     Command {
         name: "geohash",
@@ -41,9 +41,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of places asked for",
         summary: "Replies with the standard geohashes of places.",
         syntax: "key [member [member ...]]",
-        handler: Handler::Read(geohash),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::SCORES, geohash)
     },
     Command {
         name: "geopos",
@@ -52,9 +51,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of places asked for",
         summary: "Replies with the longitudes and latitudes of places.",
         syntax: "key [member [member ...]]",
-        handler: Handler::Read(geopos),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::SCORES, geopos)
     },
 ];
 

@@ -8,11 +8,15 @@ use bailiwick_keyspace::{SortedSet, SortedSetRef};
 use super::position::Position;
 use super::search_options::{GeoOrder, GeoRequest, GeoSyntax};
 use super::{ROW, write_distance, write_position};
+use crate::commands::EffectRule;
+use crate::commands::Event;
+use crate::commands::flags::CLAIMS;
 use crate::commands::flags::{DENYOOM, READONLY, WRITE};
 use crate::commands::growth::SCORED_BYTES;
 use crate::commands::key_uses;
 use crate::commands::sorted_set::bounds::ScoreRange;
-use crate::commands::{Command, CommandError, Handler, Keys, Outcome, ReadContext, WriteContext};
+use crate::commands::{Change, Pages, Returns, Split};
+use crate::commands::{Command, CommandError, Keys, Outcome, ReadContext, WriteContext};
 
 const COST: &str = "O(N+log(M)) where N is the number of places in the cells that cover what is \
                     searched and M the size of the sorted set";
@@ -33,14 +37,13 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
                  | BYPOLYGON num-vertices longitude latitude longitude latitude \
                  longitude latitude [longitude latitude ...]> \
                  [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
-        handler: Handler::Read(geosearch),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::AREA, geosearch)
     },
     Command {
         name: "geosearchstore",
         arity: -8,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS,
         keys: Keys::Range {
             first: 1,
             last: 2,
@@ -54,22 +57,30 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
                  | BYPOLYGON num-vertices longitude latitude longitude latitude \
                  longitude latitude [longitude latitude ...]> \
                  [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
-        handler: Handler::Write(geosearchstore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
-        ..ROW
+        effects: EffectRule::FIRST_VALUE,
+        split: Split::Never,
+        ..ROW.write(
+            Change::Any,
+            Returns::Short,
+            Pages::STORED_AREA,
+            geosearchstore,
+        )
     },
     Command {
         name: "georadius",
         arity: -6,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS,
         keys: Keys::Stored { from: 6 },
         complexity: COST,
         summary: "Lists or stores the places within a radius.",
         syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] \
                  [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
-        handler: Handler::Write(georadius),
         key_uses: &[key_uses::READ, key_uses::OVERWRITE, key_uses::OVERWRITE],
-        ..ROW
+        effects: EffectRule::STORED_VALUE,
+        event: Event::As("georadiusstore"),
+        split: Split::Never,
+        ..ROW.write(Change::Any, Returns::Part, Pages::RADIUS, georadius)
     },
     Command {
         name: "georadius_ro",
@@ -80,22 +91,28 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Lists the places within a radius.",
         syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] \
                  [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-        handler: Handler::Read(georadius_ro),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::RADIUS, georadius_ro)
     },
     Command {
         name: "georadiusbymember",
         arity: -5,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS,
         keys: Keys::Stored { from: 5 },
         complexity: COST,
         summary: "Lists or stores the places within a radius around a member.",
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                  [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
-        handler: Handler::Write(georadiusbymember),
         key_uses: &[key_uses::READ, key_uses::OVERWRITE, key_uses::OVERWRITE],
-        ..ROW
+        effects: EffectRule::STORED_VALUE,
+        event: Event::As("georadiusstore"),
+        split: Split::Never,
+        ..ROW.write(
+            Change::Any,
+            Returns::Part,
+            Pages::MEMBER_RADIUS,
+            georadiusbymember,
+        )
     },
     Command {
         name: "georadiusbymember_ro",
@@ -106,9 +123,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Lists the places within a radius around a member.",
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                  [COUNT count [ANY]] [ASC | DESC]",
-        handler: Handler::Read(georadiusbymember_ro),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::MEMBER_RADIUS, georadiusbymember_ro)
     },
 ];
 

@@ -5,12 +5,16 @@ use bailiwick_keyspace::{Expiry, Hash, HashField};
 
 use super::options::{FieldOptions, only_fields};
 use super::update::{FieldChoice, update_fields};
+use crate::commands::EffectRule;
+use crate::commands::Event;
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_6, WRITE};
+use crate::commands::flags::{ONLY_TIMES, REPEATS_VALUES};
 use crate::commands::hash::{self, write_value};
 use crate::commands::key_change::class;
-use crate::commands::{Command, Handler, Outcome, WriteContext, key_uses};
+use crate::commands::{Change, Family, Pages, Returns};
+use crate::commands::{Command, Outcome, WriteContext, key_uses};
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     arity: -5,
     flags: WRITE | FAST | LEVEL_6,
     since: "8.0.0",
@@ -21,12 +25,13 @@ const ROW: Command = Command {
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "hgetex",
+        flags: ROW.flags | ONLY_TIMES | REPEATS_VALUES,
         summary: "Replies with the values of fields and sets or removes their expiry.",
         syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
                  PXAT unix-time-milliseconds | PERSIST] <FIELDS numfields field [field ...]>",
-        handler: Handler::Write(hgetex),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        effects: EffectRule::FIELD_TIMES,
+        ..ROW.write(Change::Any, Returns::Fields, Pages::COUNTED_FIELDS, hgetex)
     },
     Command {
         name: "hsetex",
@@ -36,17 +41,23 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         syntax: "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | \
                  EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] \
                  <FIELDS numfields field value [field value ...]>",
-        handler: Handler::Write(hsetex),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        effects: EffectRule::FIELD_PAIRS,
+        event: Event::As("hset"),
+        ..ROW.write(Change::Any, Returns::Short, Pages::COUNTED_PAIRS, hsetex)
     },
     Command {
         name: "hgetdel",
         summary: "Replies with the values of fields and removes the fields.",
         syntax: "key <FIELDS numfields field [field ...]>",
-        handler: Handler::Write(hgetdel),
         key_uses: &[key_uses::REMOVE],
-        ..ROW
+        effects: EffectRule::FIELD_TIMES,
+        ..ROW.write(
+            Change::Shrinks,
+            Returns::Fields,
+            Pages::COUNTED_FIELDS,
+            hgetdel,
+        )
     },
 ];
 

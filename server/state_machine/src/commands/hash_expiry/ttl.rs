@@ -5,9 +5,12 @@ use bailiwick_keyspace::{FieldHead, Hash};
 
 use super::options::{FieldCondition, only_fields, time_ms};
 use super::update::{FieldChoice, update_fields};
+use crate::commands::EffectRule;
 use crate::commands::flags::{FAST, LEVEL_6, READONLY, WRITE};
+use crate::commands::flags::{NAMES_FIELDS, ONLY_TIMES};
 use crate::commands::parse::{Base, TimeUnit};
-use crate::commands::{Command, Handler, Outcome, ReadContext, WriteContext, hash, key_uses};
+use crate::commands::{Change, Family, Pages, Returns};
+use crate::commands::{Command, Outcome, ReadContext, WriteContext, hash, key_uses};
 
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
@@ -15,7 +18,7 @@ const REFUSED: i64 = 0;
 const CHANGED: i64 = 1;
 const REMOVED: i64 = 2;
 
-const READING: Command = Command {
+const READING: Family = Family {
     arity: -5,
     flags: READONLY | FAST | LEVEL_6,
     since: "7.4.0",
@@ -24,10 +27,11 @@ const READING: Command = Command {
     ..hash::ROW
 };
 
-const WRITING: Command = Command {
+const WRITING: Family = Family {
     arity: -6,
-    flags: WRITE | FAST | LEVEL_6,
+    flags: WRITE | FAST | LEVEL_6 | ONLY_TIMES,
     key_uses: &[key_uses::UPDATE],
+    effects: EffectRule::FIELD_TIMES,
     ..READING
 };
 
@@ -36,72 +40,85 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         name: "hexpire",
         summary: "Lets fields of a hash expire after a number of seconds.",
         syntax: "key seconds [NX | XX | GT | LT] <FIELDS numfields field [field ...]>",
-        handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, (TimeUnit::Seconds, Base::Now), out)
-        }),
-        ..WRITING
+        ..WRITING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::COUNTED_HEADS,
+            |ctx, args, out| expire(ctx, args, (TimeUnit::Seconds, Base::Now), out),
+        )
     },
     Command {
         name: "hpexpire",
         summary: "Lets fields of a hash expire after a number of milliseconds.",
         syntax: "key milliseconds [NX | XX | GT | LT] <FIELDS numfields field [field ...]>",
-        handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, (TimeUnit::Milliseconds, Base::Now), out)
-        }),
-        ..WRITING
+        ..WRITING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::COUNTED_HEADS,
+            |ctx, args, out| expire(ctx, args, (TimeUnit::Milliseconds, Base::Now), out),
+        )
     },
     Command {
         name: "hexpireat",
         summary: "Lets fields of a hash expire at a Unix time in seconds.",
         syntax: "key unix-time-seconds [NX | XX | GT | LT] \
                  <FIELDS numfields field [field ...]>",
-        handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, (TimeUnit::Seconds, |_| Base::Epoch), out)
-        }),
-        ..WRITING
+        ..WRITING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::COUNTED_HEADS,
+            |ctx, args, out| expire(ctx, args, (TimeUnit::Seconds, |_| Base::Epoch), out),
+        )
     },
     Command {
         name: "hpexpireat",
         summary: "Lets fields of a hash expire at a Unix time in milliseconds.",
         syntax: "key unix-time-milliseconds [NX | XX | GT | LT] \
                  <FIELDS numfields field [field ...]>",
-        handler: Handler::Write(|ctx, args, out| {
-            expire(ctx, args, (TimeUnit::Milliseconds, |_| Base::Epoch), out)
-        }),
-        ..WRITING
+        ..WRITING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::COUNTED_HEADS,
+            |ctx, args, out| expire(ctx, args, (TimeUnit::Milliseconds, |_| Base::Epoch), out),
+        )
     },
     Command {
         name: "httl",
+        flags: READING.flags | NAMES_FIELDS,
         summary: "Tells how many seconds fields have left.",
-        handler: Handler::Read(|ctx, args, out| write_times(ctx, args, (1000, ctx.now_ms), out)),
         tips: &["nondeterministic_output"],
-        ..READING
+        ..READING.read(Returns::Short, Pages::COUNTED_HEADS, |ctx, args, out| {
+            write_times(ctx, args, (1000, ctx.now_ms), out)
+        })
     },
     Command {
         name: "hpttl",
+        flags: READING.flags | NAMES_FIELDS,
         summary: "Tells how many milliseconds fields have left.",
-        handler: Handler::Read(|ctx, args, out| write_times(ctx, args, (1, ctx.now_ms), out)),
         tips: &["nondeterministic_output"],
-        ..READING
+        ..READING.read(Returns::Short, Pages::COUNTED_HEADS, |ctx, args, out| {
+            write_times(ctx, args, (1, ctx.now_ms), out)
+        })
     },
     Command {
         name: "hexpiretime",
         summary: "Tells the Unix time in seconds at which fields expire.",
-        handler: Handler::Read(|ctx, args, out| write_times(ctx, args, (1000, epoch_ms(ctx)), out)),
-        ..READING
+        ..READING.read(Returns::Short, Pages::COUNTED_HEADS, |ctx, args, out| {
+            write_times(ctx, args, (1000, epoch_ms(ctx)), out)
+        })
     },
     Command {
         name: "hpexpiretime",
         summary: "Tells the Unix time in milliseconds at which fields expire.",
-        handler: Handler::Read(|ctx, args, out| write_times(ctx, args, (1, epoch_ms(ctx)), out)),
-        ..READING
+        ..READING.read(Returns::Short, Pages::COUNTED_HEADS, |ctx, args, out| {
+            write_times(ctx, args, (1, epoch_ms(ctx)), out)
+        })
     },
     Command {
         name: "hpersist",
         arity: -5,
         summary: "Removes the expiry of fields.",
-        handler: Handler::Write(hpersist),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::COUNTED_HEADS, hpersist)
     },
 ];
 

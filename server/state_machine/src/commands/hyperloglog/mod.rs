@@ -18,12 +18,16 @@ use registers::Corrupted;
 use sketch::Values;
 
 use super::{
-    Category, Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, NodeCommand, Outcome,
-    StringRef, WriteContext,
+    Category, Command, CommandError, DEFAULT, Flag, Group, Keys, NodeCommand, Outcome, StringRef,
+    WriteContext,
 };
+use crate::commands::EffectRule;
+use crate::commands::Event;
+use crate::commands::flags::{CLAIMS, ONLY_TIMES, REPEATABLE};
 use crate::commands::flags::{DENYOOM, FAST, READONLY, WRITE};
 use crate::commands::key_change::ChangeKind;
 use crate::commands::key_uses;
+use crate::commands::{Change, Family, Pages, Returns, Split};
 
 /// Number of registers of a sketch.
 const REGISTERS: usize = 1 << 14;
@@ -41,7 +45,7 @@ const NOT_A_SKETCH: CommandError =
     CommandError::text("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPTED: CommandError = CommandError::text("INVALIDOBJ Corrupted HLL object detected");
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::Hyperloglog as u32,
     group: Group::HyperLogLog,
     since: "2.8.9",
@@ -53,44 +57,45 @@ pub(super) static COMMANDS: &[Command] = &[
     Command {
         name: "pfadd",
         arity: -2,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         keys: Keys::FIRST,
         complexity: "O(1) for each element.",
         summary: "Adds elements to a sketch.",
         syntax: "key [element [element ...]]",
-        handler: Handler::Write(pfadd),
         key_uses: &[key_uses::EXTEND],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, pfadd)
     },
     Command {
         name: "pfcount",
         arity: -2,
-        flags: READONLY,
+        flags: READONLY | REPEATABLE | ONLY_TIMES,
         keys: Keys::ALL,
         complexity: "O(1) for one key whose count is kept, else O(N), N being the number of keys, \
                      with a large constant.",
         summary: "Estimates how many different elements sketches have seen together.",
         syntax: "key [key ...]",
-        handler: Handler::Write(pfcount),
         key_uses: &[key_uses::CHANGE_CACHE],
-        ..ROW
+        split: Split::Never,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, pfcount)
     },
     Command {
         name: "pfmerge",
         arity: -2,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS,
         keys: Keys::ALL,
         complexity: "O(N), N being the number of sketches, with a large constant.",
         summary: "Adds what sketches have seen to another one.",
         syntax: "destkey [sourcekey [sourcekey ...]]",
-        handler: Handler::Write(pfmerge),
         key_uses: &[key_uses::COMBINE, key_uses::READ],
-        ..ROW
+        effects: EffectRule::FIRST_VALUE,
+        event: Event::As("pfadd"),
+        split: Split::Never,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, pfmerge)
     },
     Command {
         name: "pfdebug",
         arity: 3,
-        flags: WRITE | DENYOOM | Flag::Admin as u32,
+        flags: WRITE | DENYOOM | Flag::Admin as u64,
         keys: Keys::Range {
             first: 2,
             last: 2,
@@ -99,17 +104,15 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "Depends on subcommand.",
         summary: "Looks into a sketch, or makes its registers dense.",
         syntax: "subcommand key",
-        handler: Handler::Write(pfdebug),
         key_uses: &[key_uses::CHANGE_CACHE],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Part, Pages::None, pfdebug)
     },
     Command {
         name: "pfselftest",
         arity: 1,
-        flags: Flag::Admin as u32,
+        flags: Flag::Admin as u64,
         summary: "Tries sketches out.",
-        handler: Handler::Node(NodeCommand::Pfselftest),
-        ..ROW
+        ..ROW.node(NodeCommand::Pfselftest)
     },
 ];
 

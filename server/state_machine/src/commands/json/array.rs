@@ -5,7 +5,8 @@ use bailiwick_json::{Document, Kind, Node, Path, Style, Text, Work};
 
 use super::reply::{self, ReplyFormat};
 use super::{GROWS, WRITES, edit_each, integer, last, path_at};
-use crate::commands::{Command, CommandError, Handler, Outcome, WriteContext, is_option};
+use crate::commands::{Change, Pages, Returns};
+use crate::commands::{Command, CommandError, Outcome, WriteContext, is_option};
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
@@ -13,34 +14,38 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -4,
         summary: "Appends values to the arrays at a path.",
         syntax: "key path value [value ...]",
-        handler: Handler::Write(|ctx, args, out| insert(ctx, args, out, None)),
-        ..GROWS
+        ..GROWS.write(
+            Change::Any,
+            Returns::Short,
+            Pages::JSON_ENDS,
+            |ctx, args, out| insert(ctx, args, out, None),
+        )
     },
     Command {
         name: "json.arrinsert",
         arity: -5,
         summary: "Inserts values into the arrays at a path.",
         syntax: "key path index value [value ...]",
-        handler: Handler::Write(|ctx, args, out| {
-            insert(ctx, args, out, Some(integer(args.arg(3))?))
-        }),
-        ..GROWS
+        ..GROWS.write(
+            Change::Any,
+            Returns::Short,
+            Pages::JSON_INSERT,
+            |ctx, args, out| insert(ctx, args, out, Some(integer(args.arg(3))?)),
+        )
     },
     Command {
         name: "json.arrpop",
         arity: -2,
         summary: "Removes and returns an element of the arrays at a path.",
         syntax: "key [path [index]]",
-        handler: Handler::Write(pop),
-        ..WRITES
+        ..WRITES.write(Change::Shrinks, Returns::Part, Pages::JSON_POP, pop)
     },
     Command {
         name: "json.arrtrim",
         arity: -5,
         summary: "Shortens the arrays at a path to a range.",
         syntax: "key path start stop",
-        handler: Handler::Write(trim),
-        ..WRITES
+        ..WRITES.write(Change::Shrinks, Returns::Short, Pages::JSON_TRIM, trim)
     },
 ];
 

@@ -8,7 +8,8 @@ use smallvec::SmallVec;
 
 use super::reply::{self, ReplyFormat};
 use super::{READS, document_of, metered};
-use crate::commands::{Command, CommandError, FanOut, Handler, Keys, Outcome, ReadContext};
+use crate::commands::{Command, CommandError, FanOut, Keys, Outcome, ReadContext};
+use crate::commands::{Pages, Returns, Split};
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
@@ -16,8 +17,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -2,
         summary: "Returns the values at paths of a document as JSON.",
         syntax: "key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]",
-        handler: Handler::Read(get),
-        ..READS
+        ..READS.read(Returns::Part, Pages::JSON_PATHS, get)
     },
     Command {
         name: "json.mget",
@@ -30,8 +30,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             step: 1,
         },
         fan_out: FanOut::Each,
-        handler: Handler::Read(mget),
-        ..READS
+        split: Split::Never,
+        ..READS.read(Returns::Part, Pages::JSON_LAST_PATH, mget)
     },
 ];
 

@@ -7,7 +7,8 @@ use bailiwick_json::{Document, JsonError, Kind, Node, Path, Text};
 
 use super::reply::{self, ELEMENT_WORK};
 use super::{NO_KEY, READS, document_of, integer, no_match_or, path_at};
-use crate::commands::{Command, CommandError, Handler, Keys, Outcome, ReadContext, is_option};
+use crate::commands::{Command, CommandError, Keys, Outcome, ReadContext, is_option};
+use crate::commands::{Pages, Returns};
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
@@ -15,56 +16,49 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -2,
         summary: "Returns the types of the values at a path.",
         syntax: "key [path]",
-        handler: Handler::Read(type_of),
-        ..READS
+        ..READS.read(Returns::Short, Pages::JSON_START, type_of)
     },
     Command {
         name: "json.strlen",
         arity: -2,
         summary: "Returns the lengths of the strings at a path, in bytes.",
         syntax: "key [path]",
-        handler: Handler::Read(strlen),
-        ..READS
+        ..READS.read(Returns::Short, Pages::JSON_START, strlen)
     },
     Command {
         name: "json.arrlen",
         arity: -2,
         summary: "Returns the lengths of the arrays at a path.",
         syntax: "key [path]",
-        handler: Handler::Read(arrlen),
-        ..READS
+        ..READS.read(Returns::Short, Pages::JSON_ENDS, arrlen)
     },
     Command {
         name: "json.arrindex",
         arity: -4,
         summary: "Finds a value in the arrays at a path.",
         syntax: "key path value [start [stop]]",
-        handler: Handler::Read(arrindex),
-        ..READS
+        ..READS.read(Returns::Short, Pages::JSON_TEXT, arrindex)
     },
     Command {
         name: "json.objlen",
         arity: -2,
         summary: "Counts the members of the objects at a path.",
         syntax: "key [path]",
-        handler: Handler::Read(objlen),
-        ..READS
+        ..READS.read(Returns::Short, Pages::JSON_ENDS, objlen)
     },
     Command {
         name: "json.objkeys",
         arity: -2,
         summary: "Returns the names in the objects at a path.",
         syntax: "key [path]",
-        handler: Handler::Read(objkeys),
-        ..READS
+        ..READS.read(Returns::Part, Pages::JSON_NAMES, objkeys)
     },
     Command {
         name: "json.resp",
         arity: -2,
         summary: "Returns the values at a path as nested replies.",
         syntax: "key [path]",
-        handler: Handler::Read(resp),
-        ..READS
+        ..READS.read(Returns::Part, Pages::JSON_TEXT, resp)
     },
     Command {
         name: "json.debug",
@@ -76,8 +70,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             last: 2,
             step: 1,
         },
-        handler: Handler::Read(debug),
-        ..READS
+        ..READS.read(Returns::Short, Pages::JSON_ENDS, debug)
     },
 ];
 

@@ -26,21 +26,24 @@ use super::flags::{DENYOOM, LEVEL_7, READONLY, WRITE};
 use super::{
     Category, Command, CommandError, Counters, DEFAULT, Group, Keys, Outcome, WriteContext, parse,
 };
+use crate::commands::EffectRule;
+use crate::commands::Family;
 
-const READS: Command = Command {
+const READS: Family = Family {
     flags: READONLY | LEVEL_7,
     categories: Category::Json as u32,
     keys: Keys::FIRST,
     group: Group::Json,
+    effects: EffectRule::DOCUMENT,
     since: "8.0.0",
     complexity: "O(N) for the N bytes of the values that the path visits",
     ..DEFAULT
 };
-const WRITES: Command = Command {
+const WRITES: Family = Family {
     flags: WRITE | LEVEL_7,
     ..READS
 };
-const GROWS: Command = Command {
+const GROWS: Family = Family {
     flags: WRITES.flags | DENYOOM,
     ..READS
 };

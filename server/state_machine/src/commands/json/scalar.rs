@@ -5,7 +5,8 @@ use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_json::{Arithmetic, JsonError, Kind, Path, Text};
 
 use super::{GROWS, WRITES, edit_each, last, reply};
-use crate::commands::{Command, Handler, Outcome, WriteContext};
+use crate::commands::{Change, Pages, Returns};
+use crate::commands::{Command, Outcome, WriteContext};
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
@@ -13,40 +14,50 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -4,
         summary: "Adds to the numbers at a path.",
         syntax: "key path value",
-        handler: Handler::Write(|ctx, args, out| calculate(ctx, args, out, Arithmetic::Add)),
-        ..WRITES
+        ..WRITES.write(
+            Change::Any,
+            Returns::Short,
+            Pages::JSON_START,
+            |ctx, args, out| calculate(ctx, args, out, Arithmetic::Add),
+        )
     },
     Command {
         name: "json.nummultby",
         arity: -4,
         summary: "Multiplies the numbers at a path.",
         syntax: "key path value",
-        handler: Handler::Write(|ctx, args, out| calculate(ctx, args, out, Arithmetic::Multiply)),
-        ..WRITES
+        ..WRITES.write(
+            Change::Any,
+            Returns::Short,
+            Pages::JSON_START,
+            |ctx, args, out| calculate(ctx, args, out, Arithmetic::Multiply),
+        )
     },
     Command {
         name: "json.numpowby",
         arity: -4,
         summary: "Raises the numbers at a path to a power.",
         syntax: "key path value",
-        handler: Handler::Write(|ctx, args, out| calculate(ctx, args, out, Arithmetic::Power)),
-        ..WRITES
+        ..WRITES.write(
+            Change::Any,
+            Returns::Short,
+            Pages::JSON_START,
+            |ctx, args, out| calculate(ctx, args, out, Arithmetic::Power),
+        )
     },
     Command {
         name: "json.toggle",
         arity: -3,
         summary: "Negates the truth values at a path.",
         syntax: "key path",
-        handler: Handler::Write(toggle),
-        ..GROWS
+        ..GROWS.write(Change::Any, Returns::Short, Pages::JSON_START, toggle)
     },
     Command {
         name: "json.strappend",
         arity: -3,
         summary: "Appends to the strings at a path.",
         syntax: "key [path] value",
-        handler: Handler::Write(strappend),
-        ..GROWS
+        ..GROWS.write(Change::Any, Returns::Short, Pages::JSON_ENDS, strappend)
     },
 ];
 

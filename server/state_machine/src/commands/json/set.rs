@@ -9,8 +9,10 @@ use bailiwick_json::{Condition, Document, Editor, JsonError, Node, Path, Precisi
 use super::{
     GROWS, GrowthRoom, NO_KEY, WRITES, WRONG_TYPE, document_of, edit, metered, path_at, reply,
 };
+use crate::commands::Event;
 use crate::commands::key_change::class;
-use crate::commands::{Command, CommandError, Handler, Keys, Outcome, WriteContext, is_option};
+use crate::commands::{Change, Pages, Returns, Split};
+use crate::commands::{Command, CommandError, Keys, Outcome, WriteContext, is_option};
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
@@ -18,8 +20,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -4,
         summary: "Sets a document, or the values at a path.",
         syntax: "key path value [NX | XX] [FPHA FP16 | BF16 | FP32 | FP64]",
-        handler: Handler::Write(set),
-        ..GROWS
+        ..GROWS.write(Change::Any, Returns::Short, Pages::JSON_REPLACED, set)
     },
     Command {
         name: "json.mset",
@@ -31,40 +32,47 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             last: -1,
             step: 3,
         },
-        handler: Handler::Write(mset),
-        ..GROWS
+        split: Split::Never,
+        ..GROWS.write(Change::Any, Returns::Short, Pages::JSON_REPLACED, mset)
     },
     Command {
         name: "json.merge",
         arity: -4,
         summary: "Applies a merge patch to the values at a path.",
         syntax: "key path value",
-        handler: Handler::Write(merge),
-        ..GROWS
+        ..GROWS.write(Change::Any, Returns::Short, Pages::JSON_MERGE, merge)
     },
     Command {
         name: "json.del",
         arity: -2,
         summary: "Removes the values at a path.",
         syntax: "key [path]",
-        handler: Handler::Write(delete),
-        ..WRITES
+        ..WRITES.write(
+            Change::Removes,
+            Returns::Short,
+            Pages::JSON_REPLACED,
+            delete,
+        )
     },
     Command {
         name: "json.forget",
         arity: -2,
         summary: "Another name of JSON.DEL.",
         syntax: "key [path]",
-        handler: Handler::Write(delete),
-        ..WRITES
+        event: Event::As("json.del"),
+        ..WRITES.write(
+            Change::Removes,
+            Returns::Short,
+            Pages::JSON_REPLACED,
+            delete,
+        )
     },
     Command {
         name: "json.clear",
         arity: -2,
         summary: "Empties the containers at a path, and sets its numbers to 0.",
         syntax: "key [path]",
-        handler: Handler::Write(clear),
-        ..WRITES
+        ..WRITES.write(Change::Shrinks, Returns::Short, Pages::JSON_ENDS, clear)
     },
 ];
 

@@ -5,23 +5,12 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{ColdValue, Entry, Object, Page, PageNeeds, Unreadable, catch_damage};
 
 use super::{Consumed, HELD_BYTES, PageRequest, SetOperands, looks_at_values, paged_entries};
-use crate::commands::parse::integer;
+use crate::commands::Flag;
+use crate::commands::pop::Pop;
 use crate::commands::set_random::popped_ranks;
 use crate::commands::{
     Command, CommandError, Group, Outcome, ReadContext, ReadHandler, WriteContext,
 };
-
-/// These reads only walk their value, which ends at a damaged page. So they need no probe for that.
-const WALKS: [&str; 8] = [
-    "hgetall",
-    "hkeys",
-    "hvals",
-    "lpos",
-    "lrange",
-    "smembers",
-    "xrange",
-    "xrevrange",
-];
 
 /// Runs a read whose result is only a reply.
 ///
@@ -90,13 +79,13 @@ pub(crate) fn hold_for_write(
         operands.verify(usize::MAX)?;
     }
     let entries = Vec::from_iter(paged_entries(ctx.keyspace, ctx.database, command, args));
-    let mut held = hold_for_read(entries.iter().copied(), command.name, args)?;
+    let mut held = hold_for_read(entries.iter().copied(), command, args)?;
     let removes_members = matches!(command.group, Group::Hash | Group::Set | Group::SortedSet);
     for (_, entry) in entries
         .iter()
         .filter(|_| removes_members && !command.may_grow())
     {
-        held.push(hold_for_removal(entry, command.name, args, ctx.random)?);
+        held.push(hold_for_removal(entry, command, args, ctx.random)?);
     }
     Ok(held)
 }
@@ -104,24 +93,21 @@ pub(crate) fn hold_for_write(
 /// Holds the pages of a removal that are not worth reading ahead, or not known until its turn.
 fn hold_for_removal(
     entry: &Entry,
-    name: &str,
+    command: &Command,
     args: Args<'_>,
     random: u64,
 ) -> Result<PageNeeds, Unreadable> {
-    let wanted = args
-        .get(2)
-        .and_then(|it| usize::try_from(integer(it).ok()?).ok());
-    let count = match name {
-        "spop" | "zpopmin" | "zpopmax" => wanted.unwrap_or(1),
-        _ => args.len().saturating_sub(2),
-    };
+    let pop = Pop::of(command, args);
+    let count = pop.map_or(args.len().saturating_sub(2), |it| it.count as usize);
     entry.hold_pages(HELD_BYTES, &mut |needs| {
         let Some(value) = entry.resident_object().and_then(Object::paged) else {
             return;
         };
         value.trees(&mut |tree| tree.need_next_ends(count, needs));
-        if let ("spop", Some(Object::Set(set))) = (name, entry.resident_object()) {
-            for rank in popped_ranks(set, wanted, random) {
+        if let (Some(Group::Set), Some(Object::Set(set))) =
+            (pop.map(|it| it.of), entry.resident_object())
+        {
+            for rank in popped_ranks(set, args.get(2).map(|_| count), random) {
                 value.need_pieces(rank..rank + 1, needs);
             }
         }
@@ -137,12 +123,12 @@ fn may_read_pages(command: &Command) -> bool {
 /// limit, and the values may have changed. Blocks.
 fn hold_for_read<'e>(
     entries: impl Iterator<Item = (usize, &'e Entry)>,
-    name: &'static str,
+    command: &Command,
     args: Args<'_>,
 ) -> Result<Vec<PageNeeds>, Unreadable> {
     let (mut held, mut max_bytes) = (Vec::new(), HELD_BYTES);
-    for (key_at, entry) in entries.filter(|_| !WALKS.contains(&name)) {
-        let (request, entry) = (PageRequest { name, args, key_at }, entry.detached());
+    for (key_at, entry) in entries.filter(|_| !command.has(Flag::Walks)) {
+        let (request, entry) = (PageRequest::of(command, args, key_at), entry.detached());
         let pages = entry.hold_pages(max_bytes, &mut |needs| {
             request.need(&entry, &mut Consumed::default(), needs);
         })?;
@@ -169,7 +155,7 @@ fn run_detached(
     );
     let mut run = || handler(&ReadContext { detached, ..*ctx }, args, out);
     let outcome = match may_fail {
-        true => hold_for_read(entries.into_iter(), command.name, args)
+        true => hold_for_read(entries.into_iter(), command, args)
             .and_then(|_held| catch_damage(run))
             .map_err(|error| ctx.counters.damage.fail(error))?,
         false => run(),

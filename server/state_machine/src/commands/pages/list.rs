@@ -2,15 +2,36 @@
 
 use std::ops::Range;
 
+use bailiwick_frame::Args;
 use bailiwick_keyspace::PageNeeds;
 use bailiwick_keyspace::list::{End, List};
 
-use super::{AHEAD_BYTES, Consumed, PageRequest};
-use crate::commands::Outcome;
+use super::{AHEAD_BYTES, Consumed, PageRequest, Pages};
+use crate::commands::Group;
 use crate::commands::list::{outermost, resolve, span};
 use crate::commands::list_edit::PositionSearch;
-use crate::commands::list_move::{ListMultiPop, end};
-use crate::commands::parse::{integer, non_negative};
+use crate::commands::parse::integer;
+
+impl Pages {
+    pub(crate) const LIST_TRIM: Self = Self::List(|it| it.trim(it.number(2)?, it.number(3)?));
+    pub(crate) const LIST_RANGE: Self = Self::List(|it| it.range(it.number(2)?, it.number(3)?));
+    pub(crate) const LIST_PIVOT: Self = Self::List(|it| it.edit_matches(1));
+    pub(crate) const LIST_MATCHES: Self = Self::List(|it| it.edit_matches(it.number(2)?));
+    pub(crate) const LIST_INDEX: Self = Self::List(|it| {
+        it.list.need_range(it.element()?, it.needs);
+        Some(())
+    });
+    pub(crate) const LIST_REPLACE: Self = Self::List(|it| {
+        it.list.need_unless_bulky(it.element()?, it.needs);
+        Some(())
+    });
+    pub(crate) const LIST_SEARCH: Self = Self::List(|it| {
+        let search = PositionSearch::parse(it.args).ok()?;
+        let indexes = outermost(it.rest.clone(), search.from, search.max_len);
+        let wanted = (it.args.arg(2), search.max_matches());
+        (it.list.need_search(indexes, search.from, wanted, it.needs)).map(drop)
+    });
+}
 
 pub(super) fn need(
     list: &List,
@@ -19,20 +40,27 @@ pub(super) fn need(
     needs: &mut PageNeeds,
 ) {
     let rest = consumed.front..list.len().saturating_sub(consumed.back);
+    let args = request.args;
     let mut probe = ListProbe {
         list,
+        args,
         rest,
         consumed,
         needs,
     };
-    if !probe.rest.is_empty() && probe.command(request).is_ok() {
-        (probe.consumed.front, probe.consumed.back) =
-            (probe.rest.start, list.len() - probe.rest.end);
+    match (request.pages, request.pop(Group::List)) {
+        _ if probe.rest.is_empty() => return,
+        (Pages::List(run), _) => _ = run(&mut probe),
+        (_, Some(pop)) => probe.pop(pop.from, pop.count),
+        _ => {}
     }
+    (probe.consumed.front, probe.consumed.back) = (probe.rest.start, list.len() - probe.rest.end);
 }
 
-struct ListProbe<'a> {
+/// Finds the pages of one request on a list.
+pub(crate) struct ListProbe<'a> {
     list: &'a List,
+    args: Args<'a>,
     /// The elements that the commands so far leave.
     rest: Range<usize>,
     consumed: &'a mut Consumed,
@@ -40,44 +68,14 @@ struct ListProbe<'a> {
 }
 
 impl ListProbe<'_> {
-    fn command(&mut self, request: PageRequest<'_>) -> Outcome {
-        let (args, is_source) = (request.args, request.key_at == 1);
-        let number = |at| integer(args.arg(at));
-        let popped = || args.get(2).map_or(Ok(1), non_negative);
-        match request.name {
-            "lpop" => self.pop(End::Front, popped()?),
-            "rpop" => self.pop(End::Back, popped()?),
-            "blpop" => self.pop(End::Front, 1),
-            "brpop" => self.pop(End::Back, 1),
-            "lmove" | "blmove" if is_source => self.pop(end(args, 3)?, 1),
-            "rpoplpush" | "brpoplpush" if is_source => self.pop(End::Back, 1),
-            "lmpop" | "blmpop" => {
-                let pop = ListMultiPop::parse(args, 1 + usize::from(request.name == "blmpop"))?;
-                self.pop(pop.from, pop.count);
-            }
-            "ltrim" => self.trim(number(2)?, number(3)?),
-            "lrange" => self.range(number(2)?, number(3)?),
-            "lindex" | "lset" => {
-                if let Some(offset) = resolve(number(2)?, self.rest.len()) {
-                    let index = self.rest.start + offset;
-                    match request.name {
-                        "lset" => self.list.need_unless_bulky(index..index + 1, self.needs),
-                        _ => _ = self.list.need_range(index..index + 1, self.needs),
-                    }
-                }
-            }
-            "lpos" => {
-                let search = PositionSearch::parse(args)?;
-                let indexes = outermost(self.rest.clone(), search.from, search.max_len);
-                let wanted = (args.arg(2), search.max_matches());
-                self.list
-                    .need_search(indexes, search.from, wanted, self.needs);
-            }
-            "linsert" => self.edit_matches(args.arg(3), 1),
-            "lrem" => self.edit_matches(args.arg(3), number(2)?),
-            _ => {}
-        }
-        Ok(())
+    fn number(&self, at: usize) -> Option<i64> {
+        integer(self.args.arg(at)).ok()
+    }
+
+    /// The element at the index behind the key.
+    fn element(&self) -> Option<Range<usize>> {
+        let index = self.rest.start + resolve(self.number(2)?, self.rest.len())?;
+        Some(index..index + 1)
     }
 
     fn pop(&mut self, from: End, count: u64) {
@@ -109,11 +107,9 @@ impl ListProbe<'_> {
     }
 
     /// Also looks ahead at an end that loses nothing now, since pushes may come first.
-    fn trim(&mut self, start: i64, stop: i64) {
+    fn trim(&mut self, start: i64, stop: i64) -> Option<()> {
         self.rest = self.indexes(start, stop);
-        let Some(last) = self.rest.clone().next_back() else {
-            return;
-        };
+        let last = self.rest.clone().next_back()?;
         if start != 0 {
             let first = self.rest.start;
             self.list.need_unless_bulky(first..first + 1, self.needs);
@@ -123,28 +119,32 @@ impl ListProbe<'_> {
             self.list.need_unless_bulky(last..last + 2, self.needs);
             self.expect_behind(last, End::Back);
         }
+        Some(())
     }
 
     /// A client that reads in portions moves away from the end from which it counts.
-    fn range(&mut self, start: i64, stop: i64) {
+    fn range(&mut self, start: i64, stop: i64) -> Option<()> {
         let indexes = self.indexes(start, stop);
         self.list.need_range(indexes.clone(), self.needs);
         match (indexes.len(), start, stop) {
             (2.., 1.., _) => self.expect_behind(indexes.end - 1, End::Front),
             (2.., ..=-1, ..-1) => self.expect_behind(indexes.start, End::Back),
-            _ => {}
+            _ => return None,
         }
+        Some(())
     }
 
     /// `count` is that of LREM.
-    fn edit_matches(&mut self, element: &[u8], count: i64) {
+    fn edit_matches(&mut self, count: i64) -> Option<()> {
         let from = if count < 0 { End::Back } else { End::Front };
-        let (rest, wanted) = (self.rest.clone(), (element, count.unsigned_abs()));
+        let (rest, wanted) = (self.rest.clone(), (self.args.arg(3), count.unsigned_abs()));
         if count == 0 {
             self.list.need_range(rest, self.needs);
-        } else if let Some(last) = self.list.need_search(rest, from, wanted, self.needs) {
+        } else {
+            let last = self.list.need_search(rest, from, wanted, self.needs)?;
             self.list.need_around(last, self.needs);
         }
+        Some(())
     }
 
     fn indexes(&self, start: i64, stop: i64) -> Range<usize> {
@@ -210,11 +210,10 @@ mod tests {
         let mut consumed = Consumed::default();
         for line in batch.split("; ") {
             with_args(line, |args| {
-                let name = lookup_logged(args).unwrap().name;
                 let key_at = args.iter().position(|arg| arg == b"l").unwrap();
                 need(
                     list,
-                    PageRequest { name, args, key_at },
+                    PageRequest::of(&lookup_logged(args).unwrap(), args, key_at),
                     &mut consumed,
                     &mut needs,
                 );

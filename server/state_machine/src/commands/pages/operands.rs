@@ -4,6 +4,7 @@ use bailiwick_frame::Args;
 use bailiwick_keyspace::{Entry, Keyspace, Object, Unreadable, catch_damage};
 
 use crate::commands::Command;
+use crate::commands::Pages;
 use crate::commands::sorted_set::combine::InputSet;
 
 /// Looking up more members would read more than [`VERIFIED_BYTES`](super::VERIFIED_BYTES).
@@ -24,9 +25,10 @@ impl SetOperands {
         command: &Command,
         args: Args<'_>,
     ) -> Option<Self> {
-        let is_difference = match command.name {
-            "sdiffstore" | "zdiffstore" => true,
-            "sinterstore" | "zinterstore" => false,
+        let is_difference = match command.pages {
+            _ if !command.is_write() => return None,
+            Pages::Difference(_) => true,
+            Pages::Intersection => false,
             _ => return None,
         };
         let sources = command.keys.indexes(args).filter(|at| *at > 1);

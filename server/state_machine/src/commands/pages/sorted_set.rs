@@ -6,19 +6,58 @@ use std::ops::Range;
 
 use bailiwick_frame::Args;
 use bailiwick_ids::Level;
+use bailiwick_keyspace::list::End;
 use bailiwick_keyspace::{Elements, PageNeeds, Paged, SortedSet, SortedSetPages, SortedSetRef};
 
-use super::hash::{need_keys, need_scan};
-use super::{AHEAD_BYTES, Consumed, PageRequest};
+use super::hash::TableProbe;
+use super::{AHEAD_BYTES, Consumed, PageRequest, Pages};
+use crate::commands::Group;
 use crate::commands::double::double;
-use crate::commands::geo::pages::need_search;
 use crate::commands::geo::place::parse_geoadd;
-use crate::commands::parse::integer;
 use crate::commands::random::SampleSize;
 use crate::commands::scan::Walk;
 use crate::commands::sorted_set::add::ZaddOptions;
 use crate::commands::sorted_set::range_query::{By, RangeBounds, RangeQuery, RangeSyntax};
-use crate::commands::sorted_set::remove::{End, SortedSetMultiPop};
+
+impl Pages {
+    pub(crate) const SCORES: Self = Self::SortedSet(|it| it.scores(usize::MAX));
+    pub(crate) const TWO_SCORES: Self = Self::SortedSet(|it| it.scores(2));
+    pub(crate) const RANK: Self = Self::SortedSet(|it| it.rank(it.args.arg(2)).map(drop));
+    pub(crate) const ZSET_SCAN: Self = Self::SortedSet(|it| {
+        it.members().scan(Walk::Members);
+        Some(())
+    });
+    /// Random members are not known beforehand, but enough of them are in most pages.
+    pub(crate) const ZSET_SAMPLE: Self = Self::SortedSet(|it| {
+        let wanted = SampleSize::parse(it.args.get(2)?).ok()?.of(it.set.len());
+        (wanted >= it.value.page_usage().pages)
+            .then(|| _ = it.pages.need_ranks(0..it.set.len(), it.needs))
+    });
+
+    pub(crate) const ZSET_ADD: Self = Self::SortedSet(|it| it.add_pairs(false));
+    pub(crate) const ZSET_INCREMENT: Self = Self::SortedSet(|it| it.add_pairs(true));
+    pub(crate) const PLACES: Self = Self::SortedSet(|it| {
+        let (options, places) = parse_geoadd(it.args).ok()?;
+        it.each(places, |it, (score, member)| it.add(score, member, options))
+    });
+    pub(crate) const ZSET_REMOVE: Self =
+        Self::SortedSet(|it| it.each(it.args.iter().skip(2), SortedSetProbe::remove));
+
+    pub(crate) const SCORE_BOUNDS: Self = Self::SortedSet(|it| it.bounds(By::Score).map(drop));
+    pub(crate) const LEX_BOUNDS: Self = Self::SortedSet(|it| it.bounds(By::Lex).map(drop));
+    pub(crate) const CUT_RANKS: Self = Self::SortedSet(|it| it.remove_range(By::Rank));
+    pub(crate) const CUT_SCORES: Self = Self::SortedSet(|it| it.remove_range(By::Score));
+    pub(crate) const CUT_LEX: Self = Self::SortedSet(|it| it.remove_range(By::Lex));
+
+    pub(crate) const ZSET_RANGE: Self = Self::SortedSet(|it| it.range(2, None));
+    pub(crate) const STORED_RANGE: Self = Self::SortedSet(|it| it.range(3, None));
+    pub(crate) const BY_SCORE: Self = Self::SortedSet(|it| it.range(2, Some((By::Score, false))));
+    pub(crate) const BY_LEX: Self = Self::SortedSet(|it| it.range(2, Some((By::Lex, false))));
+    pub(crate) const BY_RANK_DOWN: Self = Self::SortedSet(|it| it.range(2, Some((By::Rank, true))));
+    pub(crate) const BY_SCORE_DOWN: Self =
+        Self::SortedSet(|it| it.range(2, Some((By::Score, true))));
+    pub(crate) const BY_LEX_DOWN: Self = Self::SortedSet(|it| it.range(2, Some((By::Lex, true))));
+}
 
 pub(super) fn need(
     value: &SortedSet,
@@ -26,92 +65,54 @@ pub(super) fn need(
     consumed: &mut Consumed,
     needs: &mut PageNeeds,
 ) {
-    let (set, args) = (value.view(), request.args);
+    let (set, args, key_at) = (value.view(), request.args, request.key_at);
     let Some(pages) = set.pages() else {
         return;
     };
-    let names = args.iter().skip(2);
-    match (request.name, request.key_at) {
-        ("zscore" | "zmscore" | "geopos" | "geohash", _) => {
-            need_keys(pages.members(), names, needs)
-        }
-        ("geodist", _) => need_keys(pages.members(), names.take(2), needs),
-        ("zscan", _) => need_scan(pages.members(), args, Walk::Members, needs),
-        ("zrandmember", _) => {
-            // Random members are not known beforehand, but enough of them are in most pages.
-            if let Some(Ok(wanted)) = args.get(2).map(SampleSize::parse)
-                && wanted.of(set.len()) >= value.page_usage().pages
-            {
-                pages.need_ranks(0..set.len(), needs);
-            }
-        }
-        ("zunion", _) | ("zunionstore", 3..) | ("zdiff", 2) | ("zdiffstore", 3) => {
-            pages.need_members(needs)
-        }
-        _ => {
-            _ = SortedSetProbe {
-                set,
-                pages,
-                args,
-                needs,
-            }
-            .run(request, consumed)
-        }
+    let mut probe = SortedSetProbe {
+        value,
+        set,
+        pages,
+        args,
+        key_at,
+        needs,
+    };
+    match (request.pages, request.pop(Group::SortedSet)) {
+        (Pages::SortedSet(run), _) => _ = run(&mut probe),
+        (_, Some(pop)) => _ = probe.pop(pop.from, pop.count as usize, consumed),
+        _ if request.reads_members() => pages.need_members(probe.needs),
+        _ => {}
     }
 }
 
-/// Finds pages in stages. A method returns `None` where nothing further can be known: an argument
-/// is invalid, a page is missing, or there is no such member.
-struct SortedSetProbe<'a> {
-    set: SortedSetRef<'a>,
-    pages: SortedSetPages<'a>,
-    args: Args<'a>,
-    needs: &'a mut PageNeeds,
+/// Finds the pages of one request on a sorted set, in stages.
+pub(crate) struct SortedSetProbe<'a> {
+    value: &'a SortedSet,
+    pub(crate) set: SortedSetRef<'a>,
+    pub(crate) pages: SortedSetPages<'a>,
+    pub(crate) args: Args<'a>,
+    pub(crate) key_at: usize,
+    pub(crate) needs: &'a mut PageNeeds,
 }
 
 impl SortedSetProbe<'_> {
-    fn run(&mut self, request: PageRequest<'_>, consumed: &mut Consumed) -> Option<()> {
+    fn members(&mut self) -> TableProbe<'_> {
+        TableProbe::new(self.value, self.pages.members(), self.args, self.needs)
+    }
+
+    /// The scores of at most so many members behind the key.
+    fn scores(&mut self, count: usize) -> Option<()> {
+        let names = self.args.iter().skip(2).take(count);
+        self.each(names, |it, name| it.score(name).map(drop))
+    }
+
+    fn add_pairs(&mut self, increments: bool) -> Option<()> {
         let args = self.args;
-        let count = || usize::try_from(args.get(2).map_or(Ok(1), integer).ok()?).ok();
-        match request.name {
-            "zadd" | "zincrby" => {
-                let (mut options, first) = ZaddOptions::parse(args).ok()?;
-                options.increment |= request.name == "zincrby";
-                self.each((first..args.len()).step_by(2), |probe, at| {
-                    probe.add(double(args.arg(at)).ok()?, args.arg(at + 1), options)
-                })
-            }
-            "geoadd" => {
-                let (options, places) = parse_geoadd(args).ok()?;
-                self.each(places, |probe, (score, member)| {
-                    probe.add(score, member, options)
-                })
-            }
-            "zrem" => self.each(args.iter().skip(2), |probe, member| probe.remove(member)),
-            "zrank" | "zrevrank" => self.rank(args.arg(2)).map(drop),
-            "zcount" => self.bounds(By::Score).map(drop),
-            "zlexcount" => self.bounds(By::Lex).map(drop),
-            "zremrangebyrank" => self.remove_range(By::Rank),
-            "zremrangebyscore" => self.remove_range(By::Score),
-            "zremrangebylex" => self.remove_range(By::Lex),
-            "zrange" => self.range(2, None, None),
-            "zrangestore" if request.key_at == 2 => self.range(3, None, None),
-            "zrangebyscore" => self.range(2, Some(By::Score), Some(false)),
-            "zrangebylex" => self.range(2, Some(By::Lex), Some(false)),
-            "zrevrange" => self.range(2, Some(By::Rank), Some(true)),
-            "zrevrangebyscore" => self.range(2, Some(By::Score), Some(true)),
-            "zrevrangebylex" => self.range(2, Some(By::Lex), Some(true)),
-            "zpopmin" => self.pop(End::Lowest, count()?, consumed),
-            "zpopmax" => self.pop(End::Highest, count()?, consumed),
-            "bzpopmin" => self.pop(End::Lowest, 1, consumed),
-            "bzpopmax" => self.pop(End::Highest, 1, consumed),
-            "zmpop" | "bzmpop" => {
-                let numkeys_at = 1 + usize::from(request.name == "bzmpop");
-                let pop = SortedSetMultiPop::parse(args, numkeys_at).ok()?;
-                self.pop(pop.end, pop.count, consumed)
-            }
-            _ => need_search(self.set, request, self.needs),
-        }
+        let (mut options, first) = ZaddOptions::parse(args).ok()?;
+        options.increment |= increments;
+        self.each((first..args.len()).step_by(2), |probe, at| {
+            probe.add(double(args.arg(at)).ok()?, args.arg(at + 1), options)
+        })
     }
 
     /// Members are independent, so one that ends early does not stop the others.
@@ -166,7 +167,10 @@ impl SortedSetProbe<'_> {
         Some(())
     }
 
-    fn range(&mut self, first: usize, by: Option<By>, reverse: Option<bool>) -> Option<()> {
+    /// The range at the argument `first`, behind this key. The command may fix its kind and direction.
+    fn range(&mut self, first: usize, fixed: Option<(By, bool)>) -> Option<()> {
+        (self.key_at == first - 1).then_some(())?;
+        let (by, reverse) = fixed.unzip();
         let form = RangeSyntax {
             first,
             by,
@@ -190,15 +194,15 @@ impl SortedSetProbe<'_> {
         let len = self.set.len();
         let count = count.min(len.checked_sub(consumed.front + consumed.back)?);
         let (start, taken) = match end {
-            End::Lowest => (consumed.front, &mut consumed.front),
-            End::Highest => (len - consumed.back - count, &mut consumed.back),
+            End::Front => (consumed.front, &mut consumed.front),
+            End::Back => (len - consumed.back - count, &mut consumed.back),
         };
         *taken += count;
         let ranks = start..start + count;
         self.pages.need_ranks(ranks.clone(), self.needs);
         self.pages.need_removal(ranks.clone(), self.needs);
         self.pages
-            .expect_behind(ranks, end == End::Highest, AHEAD_BYTES, self.needs);
+            .expect_behind(ranks, end == End::Back, AHEAD_BYTES, self.needs);
         Some(())
     }
 }

@@ -2,11 +2,12 @@
 
 use std::ops::RangeInclusive;
 
+use bailiwick_frame::Args;
 use bailiwick_ids::Level;
 use bailiwick_keyspace::stream::{EntryRange, Group, Kept, ProducerRecord, References, Slot};
 use bailiwick_keyspace::{PageNeeds, Stream, StreamId};
 
-use super::{AHEAD_BYTES, Consumed, PageRequest};
+use super::{AHEAD_BYTES, Consumed, PageRequest, Pages};
 use crate::commands::stream::nack::NackRequest;
 use crate::commands::stream::pending::PendingQuery;
 use crate::commands::stream::read::ReadRequest;
@@ -21,252 +22,280 @@ const LISTED_MAX: usize = 1 << 16;
 
 const ALL_IDS: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
 
+impl Pages {
+    pub(crate) const STREAM_ENDS: Self = Self::Stream(|it| it.ends().map(drop));
+    pub(crate) const STREAM_INFO: Self = Self::Stream(|it| it.info());
+    pub(crate) const STREAM_GROUPS: Self =
+        Self::Stream(|it| it.ends()?.need_groups(it.needs).then_some(()));
+    pub(crate) const STREAM_RANGE: Self = Self::Stream(|it| it.range(false));
+    pub(crate) const STREAM_RANGE_DOWN: Self = Self::Stream(|it| it.range(true));
+    pub(crate) const STREAM_READ: Self = Self::Stream(|it| it.read(false));
+    pub(crate) const GROUP_READ: Self = Self::Stream(|it| it.read(true));
+
+    pub(crate) const STREAM_ADD: Self = Self::Stream(|it| {
+        it.consumed.added += 1;
+        if let Some(producers) = it.stream.producers() {
+            // A probe has no clock. In a steady flow, one record expires for each new one.
+            producers.need_expiry(it.consumed.added, it.needs);
+            if let Some(record) = add::record_of(it.args) {
+                producers.need_record(&record, it.needs);
+            }
+        }
+        it.trim(true)
+    });
+    pub(crate) const STREAM_TRIM: Self = Self::Stream(|it| it.trim(false));
+    pub(crate) const STREAM_DELETE: Self =
+        Self::Stream(|it| it.delete((References::Keep, it.args.iter().skip(2).collect())));
+    pub(crate) const STREAM_DELETE_EX: Self =
+        Self::Stream(|it| it.delete(delete::parse(it.args.from(2)).ok()?));
+    pub(crate) const STREAM_ACK_DELETE: Self = Self::Stream(|it| {
+        let (references, words) = delete::parse(it.args.from(3)).ok()?;
+        it.delete((references, words.clone()));
+        it.pending(&ids_in(words.into_iter()))
+    });
+
+    pub(crate) const EXPIRED_RECORDS: Self = Self::Stream(|it| {
+        (it.stream.producers()).map(|producers| producers.need_expiry(usize::MAX, it.needs))
+    });
+    pub(crate) const PRODUCER_RECORD: Self = Self::Stream(|it| {
+        let id = id::strict(it.args.arg(4), 0).ok()?;
+        it.stream.need_entry(id, it.needs);
+        let record = ProducerRecord::new(id, it.args.arg(2).into(), it.args.arg(3).into());
+        (it.stream.producers()).map(|producers| producers.need_record(&record, it.needs))
+    });
+
+    pub(crate) const GROUP: Self = Self::Stream(|it| it.group(3).map(drop));
+    pub(crate) const CONSUMERS: Self =
+        Self::Stream(|it| it.group(3)?.need_consumers(it.needs).then_some(()));
+    pub(crate) const CONSUMER: Self = Self::Stream(|it| it.consumer().map(drop));
+    pub(crate) const CONSUMER_PENDING: Self = Self::Stream(|it| {
+        let (group, owner) = it.consumer()?;
+        it.listed(group, Some(owner), ALL_IDS, usize::MAX);
+        Some(())
+    });
+    pub(crate) const GROUP_SUPPLY: Self = Self::Stream(|it| it.ends().and(it.group(3)).map(drop));
+    pub(crate) const GROUP_INSPECTION: Self = Self::Stream(|it| {
+        it.ends()?.need_entry(it.group(3)?.last_id, it.needs);
+        it.consumer().map(drop)
+    });
+
+    pub(crate) const PENDING: Self = Self::Stream(|it| it.listing());
+    pub(crate) const ACKNOWLEDGED: Self =
+        Self::Stream(|it| it.pending(&ids_in(it.args.iter().skip(3))));
+    pub(crate) const RETURNED: Self = Self::Stream(|it| {
+        let nack = NackRequest::parse(it.args).ok()?;
+        it.pending(&nack.ids)?;
+        nack.force.then(|| it.entries(nack.ids))
+    });
+    pub(crate) const CLAIMED: Self = Self::Stream(|it| {
+        (it.group(2)).map(|group| it.claims(group, it.args.arg(3), ids_in(it.args.iter().skip(5))))
+    });
+    pub(crate) const SWEPT: Self = Self::Stream(|it| {
+        let (group, (start, count)) = (it.group(2)?, claim::reach_of_sweep(it.args)?);
+        let (ids, count) = (start..=StreamId::MAX, at_most(count));
+        // One more is the cursor.
+        let mut ids = group.need_pending_ids(None, ids, count.saturating_add(1), it.needs);
+        ids.truncate(count);
+        it.claims(group, it.args.arg(3), ids);
+        Some(())
+    });
+}
+
 pub(super) fn need(
     stream: &Stream,
     request: PageRequest<'_>,
     consumed: &mut Consumed,
     needs: &mut PageNeeds,
 ) {
-    if matches!(
-        request.name,
-        "xread"
-            | "xreadgroup"
-            | "xsetid"
-            | "stream"
-            | "groups"
-            | "_supplied"
-            | "_inspect"
-            | "_recheck"
+    if let Pages::Stream(run) = request.pages {
+        let PageRequest { args, key_at, .. } = request;
+        run(&mut StreamProbe {
+            stream,
+            args,
+            key_at,
+            consumed,
+            needs,
+        });
+    }
+}
+
+/// The IDs at the beginning of some words.
+fn ids_in<'w>(words: impl Iterator<Item = &'w [u8]>) -> Vec<StreamId> {
+    words.map_while(|it| id::strict(it, 0).ok()).collect()
+}
+
+/// Finds the pages of one request on a stream.
+pub(crate) struct StreamProbe<'a> {
+    stream: &'a Stream,
+    args: Args<'a>,
+    key_at: usize,
+    consumed: &'a mut Consumed,
+    needs: &'a mut PageNeeds,
+}
+
+impl<'a> StreamProbe<'a> {
+    /// The first and the last ID. With the ID `+`, the reply has the entry.
+    #[expect(
+        clippy::unnecessary_wraps,
+        reason = "probes chain it with steps that can fail"
+    )]
+    fn ends(&mut self) -> Option<&'a Stream> {
+        match self.args.iter().any(|it| it == b"+") {
+            true => self.stream.need_ends(self.needs),
+            false => self.stream.need_end_ids(self.needs),
+        }
+        Some(self.stream)
+    }
+
+    fn info(&mut self) -> Option<()> {
+        let stream = self.stream;
+        stream.need_ends(self.needs);
+        if info::has_few_pages(stream) {
+            stream.entry_tree().need_all(self.needs);
+        }
+        let count = at_most(info::parse_full(self.args).ok()??);
+        stream.need_range(EntryRange::ALL, count, 0, self.needs);
+        stream.need_groups(self.needs).then_some(())?;
+        for (_, group) in stream.groups() {
+            self.listed(group, None, ALL_IDS, count);
+            group.need_consumers(self.needs).then_some(())?;
+            for consumer in group.consumers_with(1) {
+                self.listed(group, group.slot(consumer.name()), ALL_IDS, count);
+            }
+        }
+        Some(())
+    }
+
+    fn range(&mut self, is_reverse: bool) -> Option<()> {
+        let (range, count) = range::parse(self.args, is_reverse).ok()?;
+        let count = count.map_or(usize::MAX, |it| it as usize);
+        // A look at one end is seldom continued.
+        let is_at_end = matches!(self.args.arg(2), b"-" | b"+");
+        let ahead_bytes = if is_at_end { 0 } else { AHEAD_BYTES };
+        (self.stream).need_range(range, count, ahead_bytes, self.needs);
+        Some(())
+    }
+
+    /// One trim of the present entries that goes as far as the batch does up to here.
+    fn trim(&mut self, is_add: bool) -> Option<()> {
+        let (mut trim, references) = add::trim_of(self.args, is_add)?;
+        if let Kept::Latest(kept) = &mut trim.kept {
+            *kept = kept.saturating_sub(self.consumed.added as u64);
+        }
+        if trim.limit > 0 {
+            trim.limit += self.consumed.front as u64;
+        }
+        let removed = (self.stream).need_trim(trim, references, AHEAD_BYTES, self.needs);
+        self.consumed.front = self.consumed.front.max(removed);
+        Some(())
+    }
+
+    fn delete(&mut self, (references, words): (References, Vec<&[u8]>)) -> Option<()> {
+        let stream = self.stream;
+        self.consumed.front += words.len();
+        let asks_groups = references != References::Keep && stream.need_groups(self.needs);
+        for word in words {
+            let id = id::strict(word, 0).ok()?;
+            stream.need_deletion(id, self.consumed.front, self.needs);
+            if asks_groups {
+                stream.need_references(id, self.needs);
+            }
+        }
+        Some(())
+    }
+
+    fn read(&mut self, is_of_group: bool) -> Option<()> {
+        let stream = self.ends()?;
+        let read = ReadRequest::parse(self.args, is_of_group, 0, Level::CURRENT).ok()?;
+        let (word, mut count) = (read.id_for(self.key_at)?, at_most(read.count));
+        let behind = match read.group {
+            // `$` and `+` read at most the last entry.
+            None => id::strict(word, 0).ok()?,
+            Some((name, consumer)) if word != b">" => {
+                let group = stream.need_group(name, self.needs)?;
+                let owner = group.need_consumer(consumer, self.needs)?;
+                let ids = id::strict(word, 0).ok()?.next()?..=StreamId::MAX;
+                let ids = group.need_pending_ids(Some(owner), ids, count, self.needs);
+                self.claims(group, consumer, ids);
+                return Some(());
+            }
+            Some((name, consumer)) => {
+                let group = stream.need_group(name, self.needs)?;
+                let idle = (read.min_idle_ms)
+                    .map(|_| group.need_idle_ids(count.min(CLAIMED_MAX), self.needs));
+                self.claims(group, consumer, idle.unwrap_or_default());
+                // Earlier deliveries may have gone to this group or to others.
+                count = count.saturating_add(self.consumed.delivered);
+                self.consumed.delivered = count;
+                group.last_id
+            }
+        };
+        let range = EntryRange::starting_at(behind.next()?);
+        stream.need_range(range, count, AHEAD_BYTES, self.needs);
+        Some(())
+    }
+
+    /// The group that this argument names.
+    fn group(&mut self, at: usize) -> Option<&'a Group> {
+        self.stream.need_group(self.args.get(at)?, self.needs)
+    }
+
+    /// The group and the consumer of a subcommand.
+    fn consumer(&mut self) -> Option<(&'a Group, Slot)> {
+        let group = self.group(3)?;
+        Some((group, group.need_consumer(self.args.get(4)?, self.needs)?))
+    }
+
+    /// These pending entries of the group behind the key.
+    fn pending(&mut self, ids: &[StreamId]) -> Option<()> {
+        let group = self.group(2)?;
+        (ids.iter()).for_each(|id| group.need_pending(*id, self.needs));
+        Some(())
+    }
+
+    /// For XPENDING.
+    fn listing(&mut self) -> Option<()> {
+        let group = self.group(2)?;
+        let Some(query) = PendingQuery::parse(self.args).ok()? else {
+            return group.need_consumers(self.needs).then_some(());
+        };
+        let owner = match query.consumer {
+            Some(name) => Some(group.need_consumer(name, self.needs)?),
+            None => None,
+        };
+        self.listed(group, owner, query.start..=query.end, query.count as usize);
+        Some(())
+    }
+
+    fn listed(
+        &mut self,
+        group: &Group,
+        owner: Option<Slot>,
+        ids: RangeInclusive<StreamId>,
+        count: usize,
     ) {
-        // XINFO STREAM and the ID `+` reply with the entries.
-        match request.name == "stream" || request.args.iter().any(|it| it == b"+") {
-            true => stream.need_ends(needs),
-            false => stream.need_end_ids(needs),
+        for id in group.need_pending_ids(owner, ids, count.min(LISTED_MAX), self.needs) {
+            group.need_pending(id, self.needs);
         }
     }
-    need_named(stream, request, consumed, needs);
-    need_of_group(stream, request, needs);
-}
 
-/// Adds the pages that the arguments name; `None` if they name none, or are invalid.
-fn need_named(
-    stream: &Stream,
-    request: PageRequest<'_>,
-    consumed: &mut Consumed,
-    needs: &mut PageNeeds,
-) -> Option<()> {
-    let PageRequest { name, args, .. } = request;
-    match name {
-        "xadd" | "xtrim" => {
-            consumed.added += usize::from(name == "xadd");
-            if let Some(producers) = stream.producers().filter(|_| name == "xadd") {
-                // A probe has no clock. In a steady flow, one record expires for each new one.
-                producers.need_expiry(consumed.added, needs);
-                if let Some(record) = add::record_of(args) {
-                    producers.need_record(&record, needs);
-                }
-            }
-            // One trim of the present entries that goes as far as the batch does up to here.
-            let (mut trim, references) = add::trim_of(args, name == "xadd")?;
-            if let Kept::Latest(kept) = &mut trim.kept {
-                *kept = kept.saturating_sub(consumed.added as u64);
-            }
-            if trim.limit > 0 {
-                trim.limit += consumed.front as u64;
-            }
-            let removed = stream.need_trim(trim, references, AHEAD_BYTES, needs);
-            consumed.front = consumed.front.max(removed);
-        }
-        "xdel" | "xdelex" | "xackdel" => {
-            let (references, words) = match name {
-                "xdel" => (References::Keep, Vec::from_iter(args.iter().skip(2))),
-                "xdelex" => delete::parse(args.from(2)).ok()?,
-                _ => delete::parse(args.from(3)).ok()?,
-            };
-            consumed.front += words.len();
-            let asks_groups = references != References::Keep && stream.need_groups(needs);
-            for word in words {
-                let id = id::strict(word, 0).ok()?;
-                stream.need_deletion(id, consumed.front, needs);
-                if asks_groups {
-                    stream.need_references(id, needs);
-                }
+    /// Adds the pages for delivering pending entries to a consumer.
+    fn claims(&mut self, group: &Group, consumer: &[u8], ids: Vec<StreamId>) {
+        let slot = group.need_consumer(consumer, self.needs);
+        for &id in &ids {
+            group.need_pending(id, self.needs);
+            if let Some(slot) = slot {
+                group.need_ownership(slot, id, self.needs);
             }
         }
-        "xrange" | "xrevrange" => {
-            let (range, count) = range::parse(args, name == "xrevrange").ok()?;
-            let count = count.map_or(usize::MAX, |it| it as usize);
-            // A look at one end is seldom continued.
-            let is_at_end = matches!(args.arg(2), b"-" | b"+");
-            stream.need_range(range, count, if is_at_end { 0 } else { AHEAD_BYTES }, needs);
-        }
-        "xread" | "xreadgroup" | "_recheck" => need_read(stream, request, consumed, needs)?,
-        "_expirerecords" => stream.producers()?.need_expiry(usize::MAX, needs),
-        "xidmprecord" => {
-            let id = id::strict(args.arg(4), 0).ok()?;
-            stream.need_entry(id, needs);
-            let record = ProducerRecord::new(id, args.arg(2).into(), args.arg(3).into());
-            stream.producers()?.need_record(&record, needs);
-        }
-        // XINFO GROUPS and XINFO STREAM.
-        "groups" => stream.need_groups(needs).then_some(())?,
-        "stream" => {
-            if info::has_few_pages(stream) {
-                stream.entry_tree().need_all(needs);
-            }
-            let count = at_most(info::parse_full(args).ok()??);
-            stream.need_range(EntryRange::ALL, count, 0, needs);
-            stream.need_groups(needs).then_some(())?;
-            for (_, group) in stream.groups() {
-                need_listed(group, None, ALL_IDS, count, needs);
-                group.need_consumers(needs).then_some(())?;
-                for consumer in group.consumers_with(1) {
-                    need_listed(group, group.slot(consumer.name()), ALL_IDS, count, needs);
-                }
-            }
-        }
-        _ => {}
+        self.entries(ids);
     }
-    Some(())
-}
 
-/// Like [`need_named`], for the commands that name a group behind their key.
-fn need_of_group(stream: &Stream, request: PageRequest<'_>, needs: &mut PageNeeds) -> Option<()> {
-    let PageRequest { name, args, .. } = request;
-    let group_at = match name {
-        "xack" | "xackdel" | "xnack" | "xclaim" | "xautoclaim" | "xpending" => 2,
-        "create" | "destroy" | "setid" | "createconsumer" | "delconsumer" | "consumers"
-        | "_supplied" | "_inspect" => 3,
-        _ => return None,
-    };
-    let group = stream.need_group(args.get(group_at)?, needs)?;
-    let ids_from = |at: usize| args.iter().skip(at).map_while(|it| id::strict(it, 0).ok());
-    match name {
-        "xack" => ids_from(3).for_each(|id| group.need_pending(id, needs)),
-        "xackdel" => {
-            for word in delete::parse(args.from(3)).ok()?.1 {
-                group.need_pending(id::strict(word, 0).ok()?, needs);
+    fn entries(&mut self, ids: Vec<StreamId>) {
+        for id in ids {
+            if !self.stream.need_entry(id, self.needs) && self.needs.is_full() {
+                break;
             }
-        }
-        "xnack" => {
-            let nack = NackRequest::parse(args).ok()?;
-            nack.ids
-                .iter()
-                .for_each(|id| group.need_pending(*id, needs));
-            need_each(stream, nack.force.then_some(nack.ids)?, needs);
-        }
-        "xclaim" => need_claims(stream, group, args.arg(3), ids_from(5).collect(), needs),
-        "xautoclaim" => {
-            let (start, count) = claim::reach_of_sweep(args)?;
-            let (ids, count) = (start..=StreamId::MAX, at_most(count));
-            // One more is the cursor.
-            let mut ids = group.need_pending_ids(None, ids, count.saturating_add(1), needs);
-            ids.truncate(count);
-            need_claims(stream, group, args.arg(3), ids, needs);
-        }
-        "xpending" if args.len() > 3 => {
-            let query = PendingQuery::parse(args).ok()??;
-            let owner = match query.consumer {
-                Some(name) => Some(group.need_consumer(name, needs)?),
-                None => None,
-            };
-            need_listed(
-                group,
-                owner,
-                query.start..=query.end,
-                query.count as usize,
-                needs,
-            );
-        }
-        "xpending" | "consumers" => _ = group.need_consumers(needs),
-        "createconsumer" => _ = group.need_consumer(args.get(4)?, needs),
-        "delconsumer" => {
-            let owner = group.need_consumer(args.get(4)?, needs)?;
-            need_listed(group, Some(owner), ALL_IDS, usize::MAX, needs);
-        }
-        "_inspect" => {
-            stream.need_entry(group.last_id, needs);
-            group.need_consumer(args.get(4)?, needs);
-        }
-        _ => {}
-    }
-    Some(())
-}
-
-fn need_listed(
-    group: &Group,
-    owner: Option<Slot>,
-    ids: RangeInclusive<StreamId>,
-    count: usize,
-    needs: &mut PageNeeds,
-) {
-    for id in group.need_pending_ids(owner, ids, count.min(LISTED_MAX), needs) {
-        group.need_pending(id, needs);
-    }
-}
-
-/// Adds the pages for delivering pending entries to a consumer.
-fn need_claims(
-    stream: &Stream,
-    group: &Group,
-    consumer: &[u8],
-    ids: Vec<StreamId>,
-    needs: &mut PageNeeds,
-) {
-    let slot = group.need_consumer(consumer, needs);
-    for &id in &ids {
-        group.need_pending(id, needs);
-        if let Some(slot) = slot {
-            group.need_ownership(slot, id, needs);
-        }
-    }
-    need_each(stream, ids, needs);
-}
-
-fn need_read(
-    stream: &Stream,
-    request: PageRequest<'_>,
-    consumed: &mut Consumed,
-    needs: &mut PageNeeds,
-) -> Option<()> {
-    let read = ReadRequest::parse(request.args, request.name != "xread", 0, Level::CURRENT).ok()?;
-    let (word, mut count) = (read.id_for(request.key_at)?, at_most(read.count));
-    let behind = match read.group {
-        // `$` and `+` read at most the last entry.
-        None => id::strict(word, 0).ok()?,
-        Some((name, consumer)) if word != b">" => {
-            let group = stream.need_group(name, needs)?;
-            let owner = group.need_consumer(consumer, needs)?;
-            let ids = id::strict(word, 0).ok()?.next()?..=StreamId::MAX;
-            let ids = group.need_pending_ids(Some(owner), ids, count, needs);
-            need_claims(stream, group, consumer, ids, needs);
-            return Some(());
-        }
-        Some((name, consumer)) => {
-            let group = stream.need_group(name, needs)?;
-            let idle = read
-                .min_idle_ms
-                .map(|_| group.need_idle_ids(count.min(CLAIMED_MAX), needs));
-            need_claims(stream, group, consumer, idle.unwrap_or_default(), needs);
-            // Earlier deliveries may have gone to this group or to others.
-            count = count.saturating_add(consumed.delivered);
-            consumed.delivered = count;
-            group.last_id
-        }
-    };
-    stream.need_range(
-        EntryRange::starting_at(behind.next()?),
-        count,
-        AHEAD_BYTES,
-        needs,
-    );
-    Some(())
-}
-
-fn need_each(stream: &Stream, ids: impl IntoIterator<Item = StreamId>, needs: &mut PageNeeds) {
-    for id in ids {
-        if !stream.need_entry(id, needs) && needs.is_full() {
-            break;
         }
     }
 }
@@ -308,11 +337,10 @@ mod tests {
         let mut consumed = Consumed::default();
         for line in batch.split(';') {
             with_args(line, |args| {
-                let name = lookup_logged(args).unwrap().name;
                 let key_at = args.iter().position(|it| it == b"s").unwrap();
                 need(
                     stream,
-                    PageRequest { name, args, key_at },
+                    PageRequest::of(&lookup_logged(args).unwrap(), args, key_at),
                     &mut consumed,
                     &mut needs,
                 );

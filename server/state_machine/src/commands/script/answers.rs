@@ -26,9 +26,11 @@ use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
 use super::ScriptInput;
 use super::limited::run_wrapped;
+use crate::commands::flags::UNSYNCED;
 use crate::commands::flags::{INTERNAL, WRITE};
+use crate::commands::{Change, Pages, Returns};
 use crate::commands::{
-    Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, WriteContext, glob_matches,
+    Command, CommandError, DEFAULT, Flag, Group, Keys, Outcome, WriteContext, glob_matches,
 };
 
 /// Index of the first argument of the wrapped request.
@@ -41,14 +43,13 @@ const MALFORMED: CommandError = CommandError::text("ERR malformed internal comma
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "_given",
     arity: -(REQUEST_AT as i16 + 1),
-    flags: WRITE | INTERNAL | Flag::Level6 as u32,
+    flags: WRITE | INTERNAL | Flag::Level6 as u64 | UNSYNCED,
     keys: Keys::Inner { at: REQUEST_AT },
     group: Group::Scripting,
     since: "0.1.0",
     summary: "Runs a script that may use what its client's node has said.",
     syntax: "answers command [arg ...]",
-    handler: Handler::Write(run_given),
-    ..DEFAULT
+    ..DEFAULT.write(Change::Any, Returns::Script, Pages::Inner, run_given)
 }];
 
 /// Lowercase names of the commands that scripts may call and only a node can answer.

@@ -23,6 +23,7 @@ use super::context::{Access, Ended, ScriptContext};
 use super::node_calls::{answer_to, belongs_into_log, end_by_question, is_debug, run_node_command};
 use super::run::calls_of;
 use super::{listing, released};
+use crate::commands::NodeCommand;
 use crate::commands::block::asks_to_wait;
 use crate::commands::cross_group::{CallRouter, is_listing};
 use crate::commands::growth::ELEMENT_BYTES;
@@ -55,22 +56,7 @@ const REPLY_LEFT_OUT: CommandError = CommandError::text(
 const MEASURED_FROM_BYTES: usize = 16 << 20;
 /// Room behind a measured reply, so that its buffer need not grow.
 const MEASURED_SLACK_BYTES: usize = 128;
-/// Writes that can put a value into their reply any number of times, and the limit of that reply.
-static REPEATING_WRITES: &[&str] = &["sort", "hgetex", "xclaim", "xreadgroup"];
 const REPEATED_BYTES: usize = 64 << 20;
-
-/// Commands that scripts may call only since level 6, as container and name.
-static REFUSED_BEFORE: &[(&str, &str)] = &[
-    ("object", "freq"),
-    ("object", "idletime"),
-    ("memory", "usage"),
-    ("", "blpop"),
-    ("", "brpop"),
-    ("", "blmove"),
-    ("", "brpoplpush"),
-    ("", "bzpopmin"),
-    ("", "bzpopmax"),
-];
 
 /// Reason why a command did not run, or failed.
 enum Failure {
@@ -223,7 +209,7 @@ fn admitted(
     if let Some(limits) = running.input.limits {
         limits.check(running, command, args)?;
     }
-    if is_released && command.name == released::MIGRATE.name {
+    if is_released && matches!(command.handler, Handler::Node(NodeCommand::Migrate)) {
         let end = end_by_keys(running, &released::MIGRATE, args)?;
         running.ended = Some(end.ok_or(NO_MIGRATE)?);
         return Ok(None);
@@ -255,9 +241,8 @@ fn check_allowed(
     args: Args<'_>,
 ) -> Result<(), CommandError> {
     let is_released = running.level.lacks(Feature::SCRIPT_API_7_2);
-    let name = (command.parent, command.name);
     let is_refused = match is_released {
-        true => command.has(Flag::Noscript) || REFUSED_BEFORE.contains(&name),
+        true => command.has(Flag::Noscript) || released::refuses(command),
         false => command.has(Flag::Noscript) && !is_debug(command),
     };
     if is_refused {
@@ -508,7 +493,7 @@ pub(in crate::commands) fn bound_reply(
 ) -> Outcome {
     let (first_bytes, max_bytes) = match read_bytes {
         Some(bytes) if !command.is_write() => (MEASURED_FROM_BYTES, bytes),
-        Some(_) if REPEATING_WRITES.contains(&command.name) => (REPEATED_BYTES, REPEATED_BYTES),
+        Some(_) if command.has(Flag::RepeatsValues) => (REPEATED_BYTES, REPEATED_BYTES),
         _ => (usize::MAX, usize::MAX),
     };
     let out = &mut Encoder::limited(reply, protocol, &first_bytes);
@@ -561,11 +546,9 @@ fn run_keyspace_command(
                 is_scripted: true,
                 ..context.reader()
             };
-            match listing::replacement(command.name) {
+            match listing::replacement(command) {
                 Some(replacement) => replacement(&context, args, out),
-                None if (command.parent, command.name) == ("memory", "usage") => {
-                    estimated_usage(&context, args, out)
-                }
+                None if command.has(Flag::Estimated) => estimated_usage(&context, args, out),
                 None => pages::run_read(&context, command, handler, args, out),
             }
         }
@@ -578,7 +561,7 @@ fn run_keyspace_command(
             };
             // A cursor from a trial run must also be valid in a logged run.
             let is_trial = running.terms.is_some_and(|terms| terms.is_trial);
-            let replacement = listing::replacement(command.name).filter(|_| is_trial);
+            let replacement = listing::replacement(command).filter(|_| is_trial);
             pages::run_read(&context, command, replacement.unwrap_or(handler), args, out)
         }
         _ => Err(NOT_ALLOWED),

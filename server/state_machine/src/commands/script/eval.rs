@@ -14,11 +14,14 @@ use super::flags;
 use super::run::{self, Name, RunOptions};
 use super::store::digest_of;
 use super::texts::script_digest;
+use crate::commands::EffectRule;
+use crate::commands::flags::KEEPS_KEYS;
 use crate::commands::flags::READONLY;
 use crate::commands::{
-    Category, Command, CommandError, DEFAULT, FanOut, Flag, Group, Handler, Keys, NodeCommand,
-    Outcome, ReadContext, WriteContext, is_option, parse,
+    Category, Command, CommandError, DEFAULT, FanOut, Flag, Group, Keys, NodeCommand, Outcome,
+    ReadContext, WriteContext, is_option, parse,
 };
+use crate::commands::{Change, Family, Pages, Returns, Split};
 
 pub(super) const NO_SCRIPT: CommandError =
     CommandError::text("NOSCRIPT No matching script. Please use EVAL.");
@@ -29,13 +32,13 @@ const NO_DEBUGGER: CommandError =
     CommandError::text("ERR SCRIPT DEBUG is not supported: scripts run on all replicas at once");
 
 /// Flags of all commands that run a script.
-pub(super) const RUNS: u32 = Flag::Noscript as u32
-    | Flag::Stale as u32
-    | Flag::SkipMonitor as u32
-    | Flag::NoMandatoryKeys as u32
-    | Flag::Movablekeys as u32;
+pub(super) const RUNS: u64 = Flag::Noscript as u64
+    | Flag::Stale as u64
+    | Flag::SkipMonitor as u64
+    | Flag::NoMandatoryKeys as u64
+    | Flag::Movablekeys as u64;
 
-const EVAL: Command = Command {
+const EVAL: Family = Family {
     arity: -3,
     flags: RUNS,
     categories: Category::Scripting as u32,
@@ -44,6 +47,7 @@ const EVAL: Command = Command {
     since: "2.6.0",
     complexity: "Depends on the script that is executed.",
     fan_out: FanOut::Anywhere,
+    split: Split::Never,
     ..DEFAULT
 };
 
@@ -52,15 +56,13 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         name: "eval",
         summary: "Executes a Lua script.",
         syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
-        handler: Handler::Write(eval),
-        ..EVAL
+        ..EVAL.write(Change::Any, Returns::Script, Pages::Unknown, eval)
     },
     Command {
         name: "evalsha",
         summary: "Executes a Lua script that is known by its SHA-1.",
         syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
-        handler: Handler::Write(evalsha),
-        ..EVAL
+        ..EVAL.write(Change::Any, Returns::Script, Pages::Unknown, evalsha)
     },
     Command {
         name: "eval_ro",
@@ -68,8 +70,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "7.0.0",
         summary: "Executes a Lua script that only reads.",
         syntax: "script numkeys [key [key ...]] [arg [arg ...]]",
-        handler: Handler::Read(eval_ro),
-        ..EVAL
+        ..EVAL.read(Returns::Script, Pages::Unknown, eval_ro)
     },
     Command {
         name: "evalsha_ro",
@@ -77,8 +78,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "7.0.0",
         summary: "Executes a Lua script that only reads and is known by its SHA-1.",
         syntax: "sha1 numkeys [key [key ...]] [arg [arg ...]]",
-        handler: Handler::Read(evalsha_ro),
-        ..EVAL
+        ..EVAL.read(Returns::Script, Pages::Unknown, evalsha_ro)
     },
     Command {
         name: "script",
@@ -87,18 +87,18 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "2.6.0",
         complexity: "Depends on subcommand.",
         summary: "Looks after scripts.",
-        subcommands: SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(SUBCOMMANDS)
     },
 ];
 
-const SUB: Command = Command {
-    flags: Flag::Noscript as u32,
+const SUB: Family = Family {
+    flags: Flag::Noscript as u64,
     categories: Category::Scripting as u32,
     group: Group::Scripting,
     since: "2.6.0",
     parent: "script",
     fan_out: FanOut::Everywhere,
+    effects: EffectRule::None,
     ..DEFAULT
 };
 
@@ -109,9 +109,8 @@ static SUBCOMMANDS: &[Command] = &[
         since: "3.2.0",
         summary: "Is refused: there is no debugger.",
         syntax: "<YES | SYNC | NO>",
-        handler: Handler::Read(debug),
         fan_out: FanOut::Anywhere,
-        ..SUB
+        ..SUB.read(Returns::Short, Pages::None, debug)
     },
     Command {
         name: "exists",
@@ -119,12 +118,11 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of SHA-1s",
         summary: "Tells which scripts are known.",
         syntax: "sha1 [sha1 ...]",
-        handler: Handler::Read(exists),
         tips: &[
             "request_policy:all_shards",
             "response_policy:agg_logical_and",
         ],
-        ..SUB
+        ..SUB.read(Returns::Short, Pages::None, exists)
     },
     Command {
         name: "flush",
@@ -132,38 +130,34 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of scripts",
         summary: "Forgets all scripts.",
         syntax: "[ASYNC | SYNC]",
-        handler: Handler::Write(flush),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        ..SUB
+        ..SUB.write(Change::Removes, Returns::Short, Pages::None, flush)
     },
     Command {
         name: "help",
         arity: 2,
-        flags: Flag::Loading as u32 | Flag::Stale as u32,
+        flags: Flag::Loading as u64 | Flag::Stale as u64,
         since: "5.0.0",
         summary: "Lists the subcommands.",
-        handler: Handler::Node(NodeCommand::Help),
-        ..SUB
+        ..SUB.node(NodeCommand::Help)
     },
     Command {
         name: "kill",
         arity: 2,
-        flags: Flag::Noscript as u32 | Flag::AllowBusy as u32,
+        flags: Flag::Noscript as u64 | Flag::AllowBusy as u64,
         summary: "Ends the script that runs, if it only reads.",
-        handler: Handler::Node(NodeCommand::ScriptKill),
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
-        ..SUB
+        ..SUB.node(NodeCommand::ScriptKill)
     },
     Command {
         name: "load",
         arity: 3,
-        flags: Flag::Noscript as u32 | Flag::Stale as u32,
+        flags: Flag::Noscript as u64 | Flag::Stale as u64 | KEEPS_KEYS,
         complexity: "O(N) where N is the length of the script",
         summary: "Remembers a script without executing it.",
         syntax: "script",
-        handler: Handler::Write(load),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        ..SUB
+        ..SUB.write(Change::Any, Returns::Short, Pages::None, load)
     },
 ];
 

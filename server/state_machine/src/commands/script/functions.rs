@@ -16,15 +16,17 @@ use super::mentions::names_question;
 use super::payload;
 use super::run::{self, Name, RunOptions};
 use super::store::{Library, Scripts, digest_of};
+use crate::commands::EffectRule;
 use crate::commands::flags::{DENYOOM, READONLY, WRITE};
 use crate::commands::{
-    Category, Command, CommandError, DEFAULT, FanOut, Flag, Group, Handler, Keys, NodeCommand,
-    Outcome, ReadContext, WriteContext, glob_matches, is_option, parse,
+    Category, Command, CommandError, DEFAULT, FanOut, Flag, Group, Keys, NodeCommand, Outcome,
+    ReadContext, WriteContext, glob_matches, is_option, parse,
 };
+use crate::commands::{Change, Family, Pages, Returns, Split};
 
 const NOT_FOUND: CommandError = CommandError::text("ERR Function not found");
 
-const FCALL: Command = Command {
+const FCALL: Family = Family {
     arity: -3,
     flags: RUNS,
     categories: Category::Scripting as u32,
@@ -33,6 +35,7 @@ const FCALL: Command = Command {
     since: "7.0.0",
     complexity: "Depends on the function that is executed.",
     fan_out: FanOut::Anywhere,
+    split: Split::Never,
     ..DEFAULT
 };
 
@@ -41,16 +44,14 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         name: "fcall",
         summary: "Calls a function.",
         syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
-        handler: Handler::Write(fcall),
-        ..FCALL
+        ..FCALL.write(Change::Any, Returns::Script, Pages::Unknown, fcall)
     },
     Command {
         name: "fcall_ro",
         flags: RUNS | READONLY,
         summary: "Calls a function that only reads.",
         syntax: "function numkeys [key [key ...]] [arg [arg ...]]",
-        handler: Handler::Read(fcall_ro),
-        ..FCALL
+        ..FCALL.read(Returns::Script, Pages::Unknown, fcall_ro)
     },
     Command {
         name: "function",
@@ -59,14 +60,13 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "7.0.0",
         complexity: "Depends on subcommand.",
         summary: "Looks after functions.",
-        subcommands: SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(SUBCOMMANDS)
     },
 ];
 
 /// A subcommand that concerns all groups.
-const SUB: Command = Command {
-    flags: WRITE | Flag::Noscript as u32,
+const SUB: Family = Family {
+    flags: WRITE | Flag::Noscript as u64,
     categories: Category::Scripting as u32,
     group: Group::Scripting,
     since: "7.0.0",
@@ -76,8 +76,8 @@ const SUB: Command = Command {
 };
 
 /// A subcommand that any group can answer, as all have the same libraries.
-const LOOK: Command = Command {
-    flags: Flag::Noscript as u32,
+const LOOK: Family = Family {
+    flags: Flag::Noscript as u64,
     fan_out: FanOut::Anywhere,
     ..SUB
 };
@@ -88,17 +88,16 @@ static SUBCOMMANDS: &[Command] = &[
         arity: 3,
         summary: "Removes a library with its functions.",
         syntax: "library-name",
-        handler: Handler::Write(delete),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..SUB
+        effects: EffectRule::FUNCTIONS,
+        ..SUB.write(Change::Removes, Returns::Short, Pages::None, delete)
     },
     Command {
         name: "dump",
         arity: 2,
         complexity: "O(N) where N is the number of functions",
         summary: "Gives all libraries in a form for FUNCTION RESTORE.",
-        handler: Handler::Read(dump),
-        ..LOOK
+        ..LOOK.read(Returns::Part, Pages::None, dump)
     },
     Command {
         name: "flush",
@@ -106,26 +105,24 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of functions",
         summary: "Removes all functions.",
         syntax: "[ASYNC | SYNC]",
-        handler: Handler::Write(flush),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..SUB
+        effects: EffectRule::FUNCTIONS,
+        ..SUB.write(Change::Removes, Returns::Short, Pages::None, flush)
     },
     Command {
         name: "help",
         arity: 2,
-        flags: Flag::Loading as u32 | Flag::Stale as u32,
+        flags: Flag::Loading as u64 | Flag::Stale as u64,
         summary: "Lists the subcommands.",
-        handler: Handler::Node(NodeCommand::Help),
-        ..SUB
+        ..SUB.node(NodeCommand::Help)
     },
     Command {
         name: "kill",
         arity: 2,
-        flags: Flag::Noscript as u32 | Flag::AllowBusy as u32,
+        flags: Flag::Noscript as u64 | Flag::AllowBusy as u64,
         summary: "Ends the function that runs, if it only reads.",
-        handler: Handler::Node(NodeCommand::ScriptKill),
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
-        ..SUB
+        ..SUB.node(NodeCommand::ScriptKill)
     },
     Command {
         name: "list",
@@ -133,44 +130,42 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of functions",
         summary: "Tells about libraries and their functions.",
         syntax: "[LIBRARYNAME library-name-pattern] [WITHCODE]",
-        handler: Handler::Read(list),
         tips: &["nondeterministic_output_order"],
-        ..LOOK
+        ..LOOK.read(Returns::Part, Pages::None, list)
     },
     Command {
         name: "load",
         arity: -3,
-        flags: WRITE | DENYOOM | Flag::Noscript as u32,
+        flags: WRITE | DENYOOM | Flag::Noscript as u64,
         complexity: "O(1) (considering compilation time is redundant)",
         summary: "Adds a library.",
         syntax: "[REPLACE] function-code",
-        handler: Handler::Write(load),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..SUB
+        effects: EffectRule::FUNCTIONS,
+        ..SUB.write(Change::Any, Returns::Short, Pages::None, load)
     },
     Command {
         name: "restore",
         arity: -3,
-        flags: WRITE | DENYOOM | Flag::Noscript as u32,
+        flags: WRITE | DENYOOM | Flag::Noscript as u64,
         complexity: "O(N) where N is the number of functions",
         summary: "Adds the libraries that FUNCTION DUMP gave.",
         syntax: "serialized-value [FLUSH | APPEND | REPLACE]",
-        handler: Handler::Write(restore),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..SUB
+        effects: EffectRule::RESTORED_FUNCTIONS,
+        ..SUB.write(Change::Any, Returns::Short, Pages::None, restore)
     },
     Command {
         name: "stats",
         arity: 2,
-        flags: Flag::Noscript as u32 | Flag::AllowBusy as u32,
+        flags: Flag::Noscript as u64 | Flag::AllowBusy as u64,
         summary: "Tells which function runs, and how many libraries and functions there are.",
-        handler: Handler::Read(stats),
         tips: &[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..LOOK
+        ..LOOK.read(Returns::Part, Pages::None, stats)
     },
 ];
 

@@ -7,9 +7,11 @@ use bailiwick_frame::{Args, Encoder};
 
 use super::eval::{compiled, parse_digest};
 use super::store::digest_of;
+use crate::commands::flags::{FOR_CLIENT, KEEPS_KEYS};
 use crate::commands::flags::{INTERNAL, LEVEL_8, READONLY, WRITE};
+use crate::commands::{Change, Pages, Returns};
 use crate::commands::{
-    Command, CommandError, DEFAULT, Group, Handler, Outcome, ReadContext, WriteContext, parse,
+    Command, CommandError, DEFAULT, Group, Outcome, ReadContext, WriteContext, parse,
 };
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
@@ -17,26 +19,23 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "_findscripts",
         arity: -1,
-        flags: INTERNAL | READONLY | LEVEL_8,
-        handler: Handler::Read(find),
-        ..DEFAULT
+        flags: INTERNAL | READONLY | LEVEL_8 | FOR_CLIENT,
+        ..DEFAULT.read(Returns::Part, Pages::None, find)
     },
     // generation -> the group's generation afterwards.
     Command {
         name: "_flushscripts",
         arity: 2,
         flags: INTERNAL | WRITE | LEVEL_8,
-        handler: Handler::Write(flush),
-        ..DEFAULT
+        ..DEFAULT.write(Change::Removes, Returns::Short, Pages::None, flush)
     },
     // generation text -> the reply of SCRIPT LOAD, or the group's generation if that is higher.
     Command {
         name: "_loadscript",
         arity: 3,
-        flags: INTERNAL | WRITE | LEVEL_8,
+        flags: INTERNAL | WRITE | LEVEL_8 | KEEPS_KEYS | FOR_CLIENT,
         group: Group::Scripting,
-        handler: Handler::Write(load),
-        ..DEFAULT
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, load)
     },
 ];
 

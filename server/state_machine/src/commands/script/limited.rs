@@ -13,8 +13,10 @@ use bailiwick_frame::{Args, Encoder};
 use super::ScriptInput;
 use super::context::ScriptContext;
 use crate::acl::{self, Rules};
+use crate::commands::flags::UNSYNCED;
 use crate::commands::flags::{INTERNAL, WRITE};
 use crate::commands::levels::names_new_command;
+use crate::commands::{Change, Pages, Returns};
 use crate::commands::{
     Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, WriteCaller,
     WriteContext, lookup_logged,
@@ -30,14 +32,13 @@ const MALFORMED: CommandError = CommandError::text("ERR malformed internal comma
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "_as",
     arity: -(REQUEST_AT as i16 + 1),
-    flags: WRITE | INTERNAL,
+    flags: WRITE | INTERNAL | UNSYNCED,
     keys: Keys::Inner { at: REQUEST_AT },
     group: Group::Scripting,
     since: "0.1.0",
     summary: "Runs a script of a user that may not do everything.",
     syntax: "name rules command [arg ...]",
-    handler: Handler::Write(run_as),
-    ..DEFAULT
+    ..DEFAULT.write(Change::Any, Returns::Script, Pages::Inner, run_as)
 }];
 
 /// The permissions of a restricted user.

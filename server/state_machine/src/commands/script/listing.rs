@@ -8,6 +8,8 @@ use std::borrow::Cow;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
 
+use crate::commands::Command;
+use crate::commands::FanOut;
 use crate::commands::glob::Glob;
 use crate::commands::scan::{POSITIONS, ScanOptions, Walk, parse_cursor, write_head};
 use crate::commands::{Outcome, ReadContext, ReadHandler};
@@ -15,12 +17,12 @@ use crate::commands::{Outcome, ReadContext, ReadHandler};
 /// Number of random probes for an unexpired key before a full scan.
 const RANDOM_TRIES: usize = 100;
 
-/// The handler that replaces the command of this name.
-pub(super) fn replacement(name: &str) -> Option<ReadHandler> {
-    Some(match name {
-        "keys" => keys,
-        "scan" => scan,
-        "randomkey" => randomkey,
+/// The handler that replaces that of a command.
+pub(super) fn replacement(command: &Command) -> Option<ReadHandler> {
+    Some(match command.fan_out {
+        FanOut::Keys => keys,
+        FanOut::Scan => scan,
+        FanOut::Random => randomkey,
         _ => return None,
     })
 }

@@ -9,6 +9,7 @@ use bailiwick_ids::Feature;
 use super::answers::Question;
 use super::call::{NOT_ALLOWED, READ_ONLY, TOO_LONG};
 use super::context::{Access, Ended, ScriptContext};
+use crate::commands::Flag;
 use crate::commands::{Command, CommandError, CommandRef, Handler, NodeCommand, Published, parse};
 
 /// The error for a command that only the client's node can answer, if it cannot be asked.
@@ -46,7 +47,7 @@ fn question_of(
         // Outside the log, the local answer is the one that the client would get.
         _ => {
             let is_logged = matches!(running.access, Access::Write(_));
-            is_logged && command.parent == "object" && matches!(command.name, "freq" | "idletime")
+            is_logged && command.has(Flag::NodeLocal)
         }
     };
     is_node_s.then(|| Question::new((running.protocol, running.database), args.iter()))

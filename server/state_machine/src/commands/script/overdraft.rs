@@ -14,7 +14,8 @@ use bailiwick_ids::Feature;
 use bailiwick_keyspace::Fullness;
 
 use super::context::Ended;
-use crate::commands::limits::{MOVES, check_room, full_prefixes, limit_of, refusal};
+use crate::commands::Flag;
+use crate::commands::limits::{check_room, full_prefixes, limit_of, refusal};
 use crate::commands::write_call::WriteCall;
 use crate::commands::{Command, Group, Outcome, WriteContext};
 
@@ -102,13 +103,11 @@ impl Overdraft {
 
 /// The number of leading keys from which a command removes, moves or delivers data.
 fn consumed_keys(command: &Command) -> usize {
-    match command.name {
-        name if MOVES.contains(&name) => 1,
-        "del" | "unlink" | "delex" | "delifeq" => usize::MAX,
-        "getex" | "hgetex" | "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist"
-        | "pfcount" => 0,
+    match command.group {
+        _ if command.has(Flag::Moves) => 1,
+        _ if command.has(Flag::OnlyTimes) || command.may_grow() => 0,
         // The other generic commands only set expiries, or change the database.
-        _ if command.may_grow() || command.group == Group::Generic => 0,
+        Group::Generic if !command.only_removes() => 0,
         _ => usize::MAX,
     }
 }

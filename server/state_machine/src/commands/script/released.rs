@@ -6,6 +6,7 @@
 use bailiwick_frame::Args;
 use bailiwick_ids::{Feature, Level};
 
+use crate::commands::NodeCommand;
 use crate::commands::registry::find;
 use crate::commands::{Command, DEFAULT, Flag, Keys, is_option};
 
@@ -31,16 +32,34 @@ static ADDED: &[&[&str]] = &[
 /// The same for level 7.
 static ADDED_IN_7: &[&[&str]] = &[&["hotkeys"]];
 
+/// Commands that scripts may call only since level 6, as container and name.
+static REFUSED_BEFORE: &[(&str, &str)] = &[
+    ("object", "freq"),
+    ("object", "idletime"),
+    ("memory", "usage"),
+    ("", "blpop"),
+    ("", "brpop"),
+    ("", "blmove"),
+    ("", "brpoplpush"),
+    ("", "bzpopmin"),
+    ("", "bzpopmax"),
+];
+
+/// Whether scripts of the first level may not call a command that later ones may.
+pub(super) fn refuses(command: &Command) -> bool {
+    REFUSED_BEFORE.contains(&(command.parent, command.name))
+}
+
 /// MIGRATE was a read of one key, which always failed.
 pub(super) static MIGRATE: Command = Command {
     name: "migrate",
-    flags: Flag::Readonly as u32,
+    flags: Flag::Readonly as u64,
     keys: Keys::Range {
         first: 3,
         last: 3,
         step: 1,
     },
-    ..DEFAULT
+    ..DEFAULT.node(NodeCommand::Migrate)
 };
 
 /// Whether the released build of this level does not know the command.

@@ -9,6 +9,7 @@ use super::functions::{dump_libraries, restore};
 use super::store::Scripts;
 use super::{flags, payload};
 use crate::commands::flags::{INTERNAL, READONLY, WRITE};
+use crate::commands::{Change, Pages, Returns};
 use crate::commands::{
     Command, DEFAULT, FanOut, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteContext,
     is_option, lookup_logged,
@@ -22,43 +23,44 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "_scripttext",
         arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level7 as u32,
-        handler: Handler::Read(script_text),
-        ..DEFAULT
+        flags: INTERNAL | READONLY | Flag::Level7 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, script_text)
     },
     // -> the reply of FUNCTION DUMP, which itself is not served while a prefix is frozen.
     Command {
         name: "_libraries",
         arity: 1,
-        flags: INTERNAL | READONLY | Flag::Level8 as u32,
-        handler: Handler::Read(|ctx, _, out| {
+        flags: INTERNAL | READONLY | Flag::Level8 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, |ctx, _, out| {
             out.bulk(&dump_libraries(ctx.scripts));
             Ok(())
-        }),
-        ..DEFAULT
+        })
     },
     // library -> the time of its last FUNCTION DELETE, or null if this replica remembers none.
     Command {
         name: "_deletedat",
         arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level8 as u32,
-        handler: Handler::Read(|ctx, args, out| {
+        flags: INTERNAL | READONLY | Flag::Level8 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, |ctx, args, out| {
             match ctx.scripts.removals.libraries.time_ms(args.arg(1)) {
                 Some(time_ms) => out.integer(time_ms),
                 None => out.null(),
             }
             Ok(())
-        }),
-        ..DEFAULT
+        })
     },
     // digest dump FLUSH -> OK, as for FUNCTION RESTORE; 0 if the present dump has another digest.
     Command {
         name: "_setlibraries",
         arity: 4,
-        flags: INTERNAL | WRITE | Flag::Level7 as u32,
+        flags: INTERNAL | WRITE | Flag::Level7 as u64,
         group: Group::Scripting,
-        handler: Handler::Write(compare_and_restore),
-        ..DEFAULT
+        ..DEFAULT.write(
+            Change::Removes,
+            Returns::Short,
+            Pages::None,
+            compare_and_restore,
+        )
     },
 ];
 
@@ -68,7 +70,26 @@ pub fn digest_of_dump(dump: &[u8]) -> [u8; 8] {
     xxh3_64(&dump[..dump.len().saturating_sub(TRAILER_BYTES)]).to_le_bytes()
 }
 
+/// How a request names the script that it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptCall {
+    Text,
+    Digest,
+    Function,
+}
+
 impl Command {
+    /// `None` if it is not `EVAL`, `EVALSHA`, `FCALL` or a read-only form of these.
+    #[must_use]
+    pub fn script_call(&self) -> Option<ScriptCall> {
+        match self.name {
+            "eval" | "eval_ro" => Some(ScriptCall::Text),
+            "evalsha" | "evalsha_ro" => Some(ScriptCall::Digest),
+            "fcall" | "fcall_ro" => Some(ScriptCall::Function),
+            _ => None,
+        }
+    }
+
     /// The SHA-1 of the script that a request calls by that name.
     #[must_use]
     pub fn script_name<'a>(&self, args: Args<'a>) -> Option<&'a [u8]> {

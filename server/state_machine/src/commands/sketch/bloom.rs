@@ -7,19 +7,18 @@ use super::access::{build, create, edit_or_store, found, half_done, limit_error}
 use super::work::{self, afford};
 use super::{FILTER_EXISTS, NO_FILTER, ROW, bloom_options, chunks, defaults, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
-use crate::commands::{
-    Category, Command, CommandError, Group, Handler, Outcome, ReadContext, WriteContext,
-};
+use crate::commands::{Category, Command, CommandError, Group, Outcome, ReadContext, WriteContext};
+use crate::commands::{Change, Family, Pages, Returns};
 
 const NOT_CREATED: &str = "ERR could not create filter";
 
-const READING: Command = Command {
+const READING: Family = Family {
     flags: READONLY | FAST | LEVEL_7,
     categories: Category::Bloom as u32,
     group: Group::Bloom,
     ..ROW
 };
-const WRITING: Command = Command {
+const WRITING: Family = Family {
     flags: WRITE | DENYOOM | LEVEL_7,
     ..READING
 };
@@ -31,8 +30,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: WRITING.flags | FAST,
         summary: "Creates an empty Bloom filter.",
         syntax: "key error_rate capacity [EXPANSION expansion] [NONSCALING]",
-        handler: Handler::Write(reserve),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::None, reserve)
     },
     Command {
         name: "bf.add",
@@ -40,8 +38,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K) for K hash functions",
         summary: "Adds an item to a Bloom filter, which is created if necessary.",
         syntax: "key item",
-        handler: Handler::Write(add),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::ITEMS, add)
     },
     Command {
         name: "bf.madd",
@@ -49,8 +46,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K*N) for K hash functions and N items",
         summary: "Adds items to a Bloom filter, which is created if necessary.",
         syntax: "key item [item ...]",
-        handler: Handler::Write(madd),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::ITEMS, madd)
     },
     Command {
         name: "bf.insert",
@@ -58,8 +54,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K*N) for K hash functions and N items",
         summary: "Adds items to a Bloom filter, with options for creating it.",
         syntax: "key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] [TIGHTENING ratio] [SEED seed] ITEMS item [item ...]",
-        handler: Handler::Write(insert),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::INSERTED_ITEMS, insert)
     },
     Command {
         name: "bf.exists",
@@ -67,8 +62,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K) for K hash functions",
         summary: "Tells whether an item may be in a Bloom filter.",
         syntax: "key item",
-        handler: Handler::Read(exists::<false>),
-        ..READING
+        ..READING.read(Returns::Short, Pages::TESTED_ITEMS, exists::<false>)
     },
     Command {
         name: "bf.mexists",
@@ -76,32 +70,28 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K*N) for K hash functions and N items",
         summary: "Tells for each item whether it may be in a Bloom filter.",
         syntax: "key item [item ...]",
-        handler: Handler::Read(exists::<true>),
-        ..READING
+        ..READING.read(Returns::Short, Pages::TESTED_ITEMS, exists::<true>)
     },
     Command {
         name: "bf.card",
         arity: 2,
         summary: "Counts the items that were new to a Bloom filter.",
         syntax: "key",
-        handler: Handler::Read(card),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, card)
     },
     Command {
         name: "bf.info",
         arity: -2,
         summary: "Describes a Bloom filter.",
         syntax: "key [CAPACITY | SIZE | FILTERS | ITEMS | EXPANSION]",
-        handler: Handler::Read(info::bloom),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, info::bloom)
     },
     Command {
         name: "bf.debug",
         arity: 2,
         summary: "Describes the layers of a Bloom filter.",
         syntax: "key",
-        handler: Handler::Read(info::bloom_debug),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, info::bloom_debug)
     },
     Command {
         name: "bf.scandump",
@@ -109,8 +99,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for a chunk of N bytes",
         summary: "Returns the next chunk of a Bloom filter.",
         syntax: "key iterator",
-        handler: Handler::Read(chunks::scan_bloom),
-        ..READING
+        ..READING.read(Returns::Part, Pages::FILTER_CHUNK, chunks::scan_bloom)
     },
     Command {
         name: "bf.loadchunk",
@@ -118,8 +107,12 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for a chunk of N bytes",
         summary: "Stores a chunk from BF.SCANDUMP.",
         syntax: "key iterator data",
-        handler: Handler::Write(chunks::load_bloom),
-        ..WRITING
+        ..WRITING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::FILTER_CHUNK,
+            chunks::load_bloom,
+        )
     },
 ];
 

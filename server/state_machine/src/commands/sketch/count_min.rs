@@ -12,19 +12,20 @@ use super::work::{self, afford};
 use super::{MERGED_KEYS, ROW, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
-    Category, Command, CommandError, Group, Handler, Outcome, ReadContext, WriteContext, key_uses,
+    Category, Command, CommandError, Group, Outcome, ReadContext, WriteContext, key_uses,
 };
+use crate::commands::{Change, Family, Pages, Returns, Split};
 
 const EXISTS: &str = "CMS: key already exists";
 const NOT_CREATED: &str = "CMS: invalid init arguments";
 
-const READING: Command = Command {
+const READING: Family = Family {
     flags: READONLY | LEVEL_7,
     categories: Category::CountMin as u32,
     group: Group::CountMin,
     ..ROW
 };
-const WRITING: Command = Command {
+const WRITING: Family = Family {
     flags: WRITE | DENYOOM | LEVEL_7,
     ..READING
 };
@@ -36,8 +37,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: WRITING.flags | FAST,
         summary: "Creates a count-min sketch of a given size.",
         syntax: "key width depth",
-        handler: Handler::Write(initbydim),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::None, initbydim)
     },
     Command {
         name: "cms.initbyprob",
@@ -45,8 +45,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: WRITING.flags | FAST,
         summary: "Creates a count-min sketch of a given accuracy.",
         syntax: "key error probability",
-        handler: Handler::Write(initbyprob),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::None, initbyprob)
     },
     Command {
         name: "cms.incrby",
@@ -54,8 +53,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(D*N) for depth D and N items",
         summary: "Adds to the counts of items in a count-min sketch.",
         syntax: "key item increment [item increment ...]",
-        handler: Handler::Write(incrby),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::COUNTED_ITEMS, incrby)
     },
     Command {
         name: "cms.merge",
@@ -65,8 +63,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for N counters in all sources",
         summary: "Sets a count-min sketch to the weighted sum of others.",
         syntax: "destination numkeys source [source ...] [WEIGHTS weight [weight ...]]",
-        handler: Handler::Write(merge),
-        ..WRITING
+        split: Split::Never,
+        ..WRITING.write(Change::Any, Returns::Short, Pages::MERGED_COUNTS, merge)
     },
     Command {
         name: "cms.query",
@@ -74,8 +72,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(D*N) for depth D and N items",
         summary: "Estimates the counts of items in a count-min sketch.",
         syntax: "key item [item ...]",
-        handler: Handler::Read(query),
-        ..READING
+        ..READING.read(Returns::Short, Pages::ITEMS, query)
     },
     Command {
         name: "cms.info",
@@ -83,8 +80,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: READING.flags | FAST,
         summary: "Describes a count-min sketch.",
         syntax: "key",
-        handler: Handler::Read(info::count_min),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, info::count_min)
     },
 ];
 

@@ -9,19 +9,18 @@ use super::arguments::ensure;
 use super::work::{self, afford};
 use super::{FILTER_EXISTS, NO_FILTER, ROW, chunks, cuckoo_options, defaults, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
-use crate::commands::{
-    Category, Command, CommandError, Group, Handler, Outcome, ReadContext, WriteContext,
-};
+use crate::commands::{Category, Command, CommandError, Group, Outcome, ReadContext, WriteContext};
+use crate::commands::{Change, Family, Pages, Returns};
 
 const NOT_CREATED: &str = "ERR Could not create filter";
 
-const READING: Command = Command {
+const READING: Family = Family {
     flags: READONLY | FAST | LEVEL_7,
     categories: Category::Cuckoo as u32,
     group: Group::Cuckoo,
     ..ROW
 };
-const WRITING: Command = Command {
+const WRITING: Family = Family {
     flags: WRITE | DENYOOM | LEVEL_7,
     ..READING
 };
@@ -33,8 +32,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: WRITING.flags | FAST,
         summary: "Creates an empty cuckoo filter.",
         syntax: "key capacity [BUCKETSIZE bucketsize] [MAXITERATIONS maxiterations] [EXPANSION expansion]",
-        handler: Handler::Write(reserve),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::None, reserve)
     },
     Command {
         name: "cf.add",
@@ -42,8 +40,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T+I) for T tables and I iterations",
         summary: "Adds an item to a cuckoo filter, which is created if necessary.",
         syntax: "key item",
-        handler: Handler::Write(add::<false>),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::ITEMS, add::<false>)
     },
     Command {
         name: "cf.addnx",
@@ -51,8 +48,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T+I) for T tables and I iterations",
         summary: "Adds an item to a cuckoo filter unless it may be there.",
         syntax: "key item",
-        handler: Handler::Write(add::<true>),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::ITEMS, add::<true>)
     },
     Command {
         name: "cf.insert",
@@ -60,8 +56,12 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O((T+I)*N) for T tables, I iterations and N items",
         summary: "Adds items to a cuckoo filter, with options for creating it.",
         syntax: "key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]",
-        handler: Handler::Write(insert::<false>),
-        ..WRITING
+        ..WRITING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::INSERTED_ITEMS,
+            insert::<false>,
+        )
     },
     Command {
         name: "cf.insertnx",
@@ -69,8 +69,12 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O((T+I)*N) for T tables, I iterations and N items",
         summary: "Adds those items to a cuckoo filter that are certainly not there.",
         syntax: "key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]",
-        handler: Handler::Write(insert::<true>),
-        ..WRITING
+        ..WRITING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::INSERTED_ITEMS,
+            insert::<true>,
+        )
     },
     Command {
         name: "cf.del",
@@ -79,8 +83,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T) for T tables, amortized",
         summary: "Removes an item from a cuckoo filter once.",
         syntax: "key item",
-        handler: Handler::Write(del),
-        ..WRITING
+        ..WRITING.write(Change::Shrinks, Returns::Short, Pages::ITEMS, del)
     },
     Command {
         name: "cf.compact",
@@ -89,8 +92,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T*N) for T tables with N slots in all",
         summary: "Drops the tables that a cuckoo filter can do without.",
         syntax: "key",
-        handler: Handler::Write(compact),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::CUCKOO_ALL, compact)
     },
     Command {
         name: "cf.exists",
@@ -98,8 +100,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T) for T tables",
         summary: "Tells whether an item may be in a cuckoo filter.",
         syntax: "key item",
-        handler: Handler::Read(exists::<false>),
-        ..READING
+        ..READING.read(Returns::Short, Pages::TESTED_ITEMS, exists::<false>)
     },
     Command {
         name: "cf.mexists",
@@ -107,8 +108,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T*N) for T tables and N items",
         summary: "Tells for each item whether it may be in a cuckoo filter.",
         syntax: "key item [item ...]",
-        handler: Handler::Read(exists::<true>),
-        ..READING
+        ..READING.read(Returns::Short, Pages::TESTED_ITEMS, exists::<true>)
     },
     Command {
         name: "cf.count",
@@ -116,24 +116,21 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T) for T tables",
         summary: "Tells how often an item is in a cuckoo filter at most.",
         syntax: "key item",
-        handler: Handler::Read(count),
-        ..READING
+        ..READING.read(Returns::Short, Pages::ITEMS, count)
     },
     Command {
         name: "cf.info",
         arity: 2,
         summary: "Describes a cuckoo filter.",
         syntax: "key",
-        handler: Handler::Read(info::cuckoo),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, info::cuckoo)
     },
     Command {
         name: "cf.debug",
         arity: 2,
         summary: "Describes a cuckoo filter in one line.",
         syntax: "key",
-        handler: Handler::Read(info::cuckoo_debug),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, info::cuckoo_debug)
     },
     Command {
         name: "cf.scandump",
@@ -141,8 +138,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for a chunk of N bytes",
         summary: "Returns the next chunk of a cuckoo filter.",
         syntax: "key iterator",
-        handler: Handler::Read(chunks::scan_cuckoo),
-        ..READING
+        ..READING.read(Returns::Part, Pages::FILTER_CHUNK, chunks::scan_cuckoo)
     },
     Command {
         name: "cf.loadchunk",
@@ -150,8 +146,12 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for a chunk of N bytes",
         summary: "Stores a chunk from CF.SCANDUMP.",
         syntax: "key iterator data",
-        handler: Handler::Write(chunks::load_cuckoo),
-        ..WRITING
+        ..WRITING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::FILTER_CHUNK,
+            chunks::load_cuckoo,
+        )
     },
 ];
 

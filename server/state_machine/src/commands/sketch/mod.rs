@@ -23,9 +23,12 @@ pub(super) mod top_k;
 pub(super) mod work;
 
 use super::{Command, CommandError, DEFAULT, Group, Keys};
+use crate::commands::EffectRule;
+use crate::commands::Family;
 
-const ROW: Command = Command {
+const ROW: Family = Family {
     keys: Keys::FIRST,
+    effects: EffectRule::SKETCH,
     since: "8.0.0",
     ..DEFAULT
 };

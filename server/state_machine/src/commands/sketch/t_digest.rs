@@ -9,9 +9,8 @@ use super::arguments::{each, ensure, ensure_arity, find_option, float, integer, 
 use super::work;
 use super::{MERGED_KEYS, ROW, estimates, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
-use crate::commands::{
-    Category, Command, CommandError, Group, Handler, Outcome, WriteContext, key_uses,
-};
+use crate::commands::{Category, Command, CommandError, Group, Outcome, WriteContext, key_uses};
+use crate::commands::{Change, Family, Pages, Returns, Split};
 
 const DEFAULT_COMPRESSION: u64 = 100;
 
@@ -19,13 +18,13 @@ const BAD_KEYWORD: &str = "ERR T-Digest: wrong keyword";
 const OVERFLOW: &str = "ERR T-Digest: overflow detected";
 const ESTIMATE_COST: &str = "O((C+N)*log(C)) for compression C and N arguments";
 
-const READING: Command = Command {
+const READING: Family = Family {
     flags: READONLY | FAST | LEVEL_7,
     categories: Category::TDigest as u32,
     group: Group::TDigest,
     ..ROW
 };
-const WRITING: Command = Command {
+const WRITING: Family = Family {
     flags: WRITE | DENYOOM | LEVEL_7,
     ..READING
 };
@@ -37,8 +36,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: WRITING.flags | FAST,
         summary: "Creates an empty t-digest.",
         syntax: "key [COMPRESSION compression]",
-        handler: Handler::Write(create),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::None, create)
     },
     Command {
         name: "tdigest.add",
@@ -46,8 +44,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N*log(C)) for compression C and N values, amortized",
         summary: "Adds observations to a t-digest.",
         syntax: "key value [value ...]",
-        handler: Handler::Write(add),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::DIGEST_ADDITIONS, add)
     },
     Command {
         name: "tdigest.reset",
@@ -55,8 +52,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: WRITING.flags | FAST,
         summary: "Empties a t-digest.",
         syntax: "key",
-        handler: Handler::Write(reset),
-        ..WRITING
+        ..WRITING.write(Change::Shrinks, Returns::Short, Pages::None, reset)
     },
     Command {
         name: "tdigest.merge",
@@ -66,24 +62,22 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N*C*log(C)) for compression C and N sources",
         summary: "Adds the observations of t-digests to another one.",
         syntax: "destination numkeys source [source ...] [COMPRESSION compression] [OVERRIDE]",
-        handler: Handler::Write(merge),
-        ..WRITING
+        split: Split::Never,
+        ..WRITING.write(Change::Any, Returns::Short, Pages::DIGEST_NODES, merge)
     },
     Command {
         name: "tdigest.min",
         arity: 2,
         summary: "Returns the lowest observation of a t-digest.",
         syntax: "key",
-        handler: Handler::Read(estimates::min),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, estimates::min)
     },
     Command {
         name: "tdigest.max",
         arity: 2,
         summary: "Returns the highest observation of a t-digest.",
         syntax: "key",
-        handler: Handler::Read(estimates::max),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, estimates::max)
     },
     Command {
         name: "tdigest.quantile",
@@ -91,8 +85,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: ESTIMATE_COST,
         summary: "Estimates the values below which fractions of the observations lie.",
         syntax: "key quantile [quantile ...]",
-        handler: Handler::Read(estimates::quantile),
-        ..READING
+        ..READING.read(Returns::Short, Pages::DIGEST_NODES, estimates::quantile)
     },
     Command {
         name: "tdigest.cdf",
@@ -100,8 +93,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: ESTIMATE_COST,
         summary: "Estimates the fractions of the observations that lie below values.",
         syntax: "key value [value ...]",
-        handler: Handler::Read(estimates::cdf),
-        ..READING
+        ..READING.read(Returns::Short, Pages::DIGEST_NODES, estimates::cdf)
     },
     Command {
         name: "tdigest.rank",
@@ -109,8 +101,11 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: ESTIMATE_COST,
         summary: "Estimates how many observations lie below values.",
         syntax: "key value [value ...]",
-        handler: Handler::Read(estimates::rank::<false>),
-        ..READING
+        ..READING.read(
+            Returns::Short,
+            Pages::DIGEST_NODES,
+            estimates::rank::<false>,
+        )
     },
     Command {
         name: "tdigest.revrank",
@@ -118,8 +113,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: ESTIMATE_COST,
         summary: "Estimates how many observations lie above values.",
         syntax: "key value [value ...]",
-        handler: Handler::Read(estimates::rank::<true>),
-        ..READING
+        ..READING.read(Returns::Short, Pages::DIGEST_NODES, estimates::rank::<true>)
     },
     Command {
         name: "tdigest.byrank",
@@ -127,8 +121,11 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: ESTIMATE_COST,
         summary: "Estimates the observations at ranks, counted from the lowest.",
         syntax: "key rank [rank ...]",
-        handler: Handler::Read(estimates::by_rank::<false>),
-        ..READING
+        ..READING.read(
+            Returns::Short,
+            Pages::DIGEST_NODES,
+            estimates::by_rank::<false>,
+        )
     },
     Command {
         name: "tdigest.byrevrank",
@@ -136,8 +133,11 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: ESTIMATE_COST,
         summary: "Estimates the observations at ranks, counted from the highest.",
         syntax: "key rank [rank ...]",
-        handler: Handler::Read(estimates::by_rank::<true>),
-        ..READING
+        ..READING.read(
+            Returns::Short,
+            Pages::DIGEST_NODES,
+            estimates::by_rank::<true>,
+        )
     },
     Command {
         name: "tdigest.trimmed_mean",
@@ -146,16 +146,14 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(C*log(C)) for compression C",
         summary: "Estimates the mean of the observations between two quantiles.",
         syntax: "key low_cut_quantile high_cut_quantile",
-        handler: Handler::Read(estimates::trimmed_mean),
-        ..READING
+        ..READING.read(Returns::Short, Pages::DIGEST_NODES, estimates::trimmed_mean)
     },
     Command {
         name: "tdigest.info",
         arity: 2,
         summary: "Describes a t-digest.",
         syntax: "key",
-        handler: Handler::Read(info::t_digest),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, info::t_digest)
     },
 ];
 

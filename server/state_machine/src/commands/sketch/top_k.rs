@@ -10,9 +10,8 @@ use super::arguments::{ensure, ensure_arity, float, integer_within};
 use super::work::{self, afford};
 use super::{ROW, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
-use crate::commands::{
-    Category, Command, CommandError, Group, Handler, Outcome, ReadContext, WriteContext,
-};
+use crate::commands::{Category, Command, CommandError, Group, Outcome, ReadContext, WriteContext};
+use crate::commands::{Change, Family, Pages, Returns};
 
 const DEFAULT_GRID: Grid = Grid { width: 8, depth: 7 };
 const DEFAULT_DECAY: f64 = 0.9;
@@ -26,13 +25,13 @@ const BAD_INCREMENT: &str = concat!(
     "                            and smaller or equal to 100,000"
 );
 
-const READING: Command = Command {
+const READING: Family = Family {
     flags: READONLY | LEVEL_7,
     categories: Category::TopK as u32,
     group: Group::TopK,
     ..ROW
 };
-const WRITING: Command = Command {
+const WRITING: Family = Family {
     flags: WRITE | DENYOOM | LEVEL_7,
     ..READING
 };
@@ -44,8 +43,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: WRITING.flags | FAST,
         summary: "Creates an empty top-k list.",
         syntax: "key topk [width depth decay]",
-        handler: Handler::Write(reserve),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Short, Pages::None, reserve)
     },
     Command {
         name: "topk.add",
@@ -53,8 +51,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O((D+K)*N) for depth D and N items",
         summary: "Counts items, and returns those that they push off a top-k list.",
         syntax: "key item [item ...]",
-        handler: Handler::Write(add),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Part, Pages::ITEMS, add)
     },
     Command {
         name: "topk.incrby",
@@ -62,8 +59,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O((D+K)*N) for depth D and N items",
         summary: "Counts items many times, and returns those that they push off a top-k list.",
         syntax: "key item increment [item increment ...]",
-        handler: Handler::Write(incrby),
-        ..WRITING
+        ..WRITING.write(Change::Any, Returns::Part, Pages::COUNTED_ITEMS, incrby)
     },
     Command {
         name: "topk.query",
@@ -71,8 +67,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K*N) for N items",
         summary: "Tells for each item whether it is on a top-k list.",
         syntax: "key item [item ...]",
-        handler: Handler::Read(query),
-        ..READING
+        ..READING.read(Returns::Short, Pages::TOP_LIST, query)
     },
     Command {
         name: "topk.count",
@@ -80,8 +75,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O((D+K)*N) for depth D and N items",
         summary: "Estimates how often items were added to a top-k list.",
         syntax: "key item [item ...]",
-        handler: Handler::Read(count),
-        ..READING
+        ..READING.read(Returns::Short, Pages::ITEMS, count)
     },
     Command {
         name: "topk.list",
@@ -89,8 +83,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K*log(K))",
         summary: "Returns a top-k list, the most frequent item first.",
         syntax: "key [WITHCOUNT]",
-        handler: Handler::Read(list),
-        ..READING
+        ..READING.read(Returns::Part, Pages::TOP_LIST, list)
     },
     Command {
         name: "topk.info",
@@ -98,8 +91,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: READING.flags | FAST,
         summary: "Describes a top-k list.",
         syntax: "key",
-        handler: Handler::Read(info::top_k),
-        ..READING
+        ..READING.read(Returns::Short, Pages::None, info::top_k)
     },
 ];
 

@@ -4,13 +4,14 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Entry, Layout, SortedSet};
 
 use super::{ROW, write_score};
+use crate::commands::Event;
 use crate::commands::context::held;
 use crate::commands::double::double;
+use crate::commands::flags::REPEATABLE;
 use crate::commands::flags::{DENYOOM, FAST, WRITE};
 use crate::commands::key_uses;
-use crate::commands::{
-    Command, CommandError, Handler, Noop, NoopReply, Outcome, WriteContext, is_option,
-};
+use crate::commands::{Change, Pages, Returns};
+use crate::commands::{Command, CommandError, Noop, NoopReply, Outcome, WriteContext, is_option};
 
 const NX_WITH_XX: CommandError =
     CommandError::text("ERR XX and NX options at the same time are not compatible");
@@ -24,31 +25,36 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zadd",
         arity: -4,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         since: "1.2.0",
         complexity: "O(log(N)) for each member, N being the size of the sorted set",
         summary: "Adds members to a sorted set, or gives those that are there other scores.",
         syntax: "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
-        handler: Handler::Write(zadd),
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: has_score,
             reply: NoopReply::Zero,
         }),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        event: Event::By(|args, _| if increments(args) { "zincr" } else { "zadd" }),
+        ..ROW.write(Change::Scores, Returns::Short, Pages::ZSET_ADD, zadd)
     },
     Command {
         name: "zincrby",
         arity: 4,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         since: "1.2.0",
         complexity: "O(log(N)) where N is the size of the sorted set",
         summary: "Adds to the score of a member, an absent member counting as 0.",
         syntax: "key increment member",
-        handler: Handler::Write(zincrby),
         key_uses: &[key_uses::CHANGE],
-        ..ROW
+        event: Event::As("zincr"),
+        ..ROW.write(
+            Change::Scores,
+            Returns::Short,
+            Pages::ZSET_INCREMENT,
+            zincrby,
+        )
     },
 ];
 
@@ -156,6 +162,11 @@ fn has_score(entry: Option<&Entry>, args: Args<'_>) -> bool {
     let set = entry.and_then(|entry| held::<SortedSet>(entry).ok());
     let score = set.and_then(|set| set.score(args.arg(3)));
     score.is_some_and(|score| double(args.arg(2)) == Ok(score))
+}
+
+/// Whether ZADD has the option INCR.
+fn increments(args: Args<'_>) -> bool {
+    ZaddOptions::parse(args).is_ok_and(|(options, _)| options.increment)
 }
 
 fn zadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -8,13 +8,15 @@ use bailiwick_keyspace::SortedSet;
 
 use super::ROW;
 use super::remove::{End, SortedSetMultiPop};
+use crate::commands::EffectRule;
 use crate::commands::block::{nothing_there, seconds};
 use crate::commands::flags::{BLOCKING, FAST, WRITE};
 use crate::commands::key_uses;
-use crate::commands::{Command, Flag, Handler, Keys, Outcome, Timeout, WriteContext};
+use crate::commands::{Change, Family, Pages, Returns, Split};
+use crate::commands::{Command, Flag, Keys, Outcome, Timeout, WriteContext};
 use crate::waiters::{AwaitedType, Awaits};
 
-const POP: Command = Command {
+const POP: Family = Family {
     arity: -3,
     flags: WRITE | BLOCKING | FAST,
     keys: Keys::Range {
@@ -26,6 +28,8 @@ const POP: Command = Command {
     complexity: "O(log(N)) where N is the size of the sorted set",
     syntax: "key [key ...] timeout",
     timeout: Timeout::Last,
+    split: Split::Sources,
+    effects: EffectRule::UNBLOCKED_POP,
     ..ROW
 };
 
@@ -34,22 +38,20 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         name: "bzpopmin",
         summary: "Removes the member with the lowest score from the first sorted set that is there, \
                   and waits for one if there is none.",
-        handler: Handler::Write(bzpopmin),
         key_uses: &[key_uses::REMOVE],
-        ..POP
+        ..POP.write(Change::Shrinks, Returns::Popped, Pages::LOWEST, bzpopmin)
     },
     Command {
         name: "bzpopmax",
         summary: "Removes the member with the highest score from the first sorted set that is \
                   there, and waits for one if there is none.",
-        handler: Handler::Write(bzpopmax),
         key_uses: &[key_uses::REMOVE],
-        ..POP
+        ..POP.write(Change::Shrinks, Returns::Popped, Pages::HIGHEST, bzpopmax)
     },
     Command {
         name: "bzmpop",
         arity: -5,
-        flags: WRITE | BLOCKING | Flag::Movablekeys as u32,
+        flags: WRITE | BLOCKING | Flag::Movablekeys as u64,
         keys: Keys::counted(2),
         since: "7.0.0",
         complexity: "O(K)+O(M*log(N)) where K is the number of keys, N the size of the sorted set \
@@ -58,9 +60,15 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
                   waits for one if there is none.",
         syntax: "timeout numkeys key [key ...] <MIN | MAX> [COUNT count]",
         timeout: Timeout::First,
-        handler: Handler::Write(bzmpop),
         key_uses: &[key_uses::REMOVE],
-        ..ROW
+        effects: EffectRule::UNBLOCKED_MULTI_POP,
+        split: Split::Sources,
+        ..ROW.write(
+            Change::Shrinks,
+            Returns::Popped,
+            Pages::ZSET_BLOCKING_MULTI_POP,
+            bzmpop,
+        )
     },
 ];
 
@@ -104,15 +112,7 @@ fn bzmpop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     nothing_there(ctx.may_wait, || for_sets(pop.keys()), || out.null_array())
 }
 
-/// What one of these commands waits for; `None` if its options are wrong.
-pub(in crate::commands) fn awaits_of(command: &Command, args: Args<'_>) -> Option<Awaits> {
-    Some(match command.name {
-        "bzmpop" => for_sets(SortedSetMultiPop::parse(args, 2).ok()?.keys()),
-        _ => for_sets(args.iter().take(args.len() - 1).skip(1)),
-    })
-}
-
-fn for_sets<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Awaits {
+pub(in crate::commands) fn for_sets<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Awaits {
     Awaits {
         kind: AwaitedType::SortedSet,
         or_absent: false,

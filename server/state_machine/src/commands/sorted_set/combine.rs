@@ -12,10 +12,13 @@ use bailiwick_keyspace::{Elements, Member, ObjectRef, Set, SortedSet, SortedSetR
 
 use super::combine_options::{Accepted, CombineOptions, keys};
 use super::{ROW, write_head, write_member};
+use crate::commands::EffectRule;
+use crate::commands::flags::CLAIMS;
 use crate::commands::flags::{DENYOOM, READONLY, WRITE};
 use crate::commands::growth::SCORED_BYTES;
 use crate::commands::key_uses;
-use crate::commands::{Command, CommandError, Handler, Keys, Outcome, ReadContext, WriteContext};
+use crate::commands::{Change, Family, Pages, Returns, Split};
+use crate::commands::{Command, CommandError, Keys, Outcome, ReadContext, WriteContext};
 
 const UNION_COST: &str = "O(N)+O(M*log(M)) where N is the size of all sets together and M that of \
                           the result";
@@ -24,21 +27,24 @@ const INTER_COST: &str = "O(N*K)+O(M*log(M)) where N is the size of the smallest
 const DIFF_COST: &str = "O(N*K)+O(M*log(M)) where N is the size of the first set, K the number of \
                          sets and M the size of the result";
 
-const READING: Command = Command {
+const READING: Family = Family {
     arity: -3,
     flags: READONLY,
     keys: Keys::counted(1),
     since: "6.2.0",
+    split: Split::Never,
     ..ROW
 };
-const STORING: Command = Command {
+const STORING: Family = Family {
     arity: -4,
-    flags: WRITE | DENYOOM,
+    flags: WRITE | DENYOOM | CLAIMS,
     keys: Keys::Counted {
         target: 1,
         count: 2,
     },
     since: "2.0.0",
+    split: Split::Never,
+    effects: EffectRule::FIRST_VALUE,
     ..ROW
 };
 
@@ -49,9 +55,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Lists the members of any of several sorted sets.",
         syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] \
                  [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
-        handler: Handler::Read(zunion),
         key_uses: &[key_uses::READ],
-        ..READING
+        ..READING.read(Returns::Part, Pages::Union(1), zunion)
     },
     Command {
         name: "zinter",
@@ -59,18 +64,16 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Lists the members that all of several sorted sets have.",
         syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] \
                  [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
-        handler: Handler::Read(zinter),
         key_uses: &[key_uses::READ],
-        ..READING
+        ..READING.read(Returns::Part, Pages::Intersection, zinter)
     },
     Command {
         name: "zdiff",
         complexity: DIFF_COST,
         summary: "Lists the members of a sorted set that no other has.",
         syntax: "numkeys key [key ...] [WITHSCORES]",
-        handler: Handler::Read(zdiff),
         key_uses: &[key_uses::READ],
-        ..READING
+        ..READING.read(Returns::Part, Pages::Difference(2), zdiff)
     },
     Command {
         name: "zintercard",
@@ -78,9 +81,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N*K) where N is the size of the smallest set and K the number of sets",
         summary: "Counts the members that all of several sorted sets have.",
         syntax: "numkeys key [key ...] [LIMIT limit]",
-        handler: Handler::Read(zintercard),
         key_uses: &[key_uses::READ],
-        ..READING
+        ..READING.read(Returns::Short, Pages::Intersection, zintercard)
     },
     Command {
         name: "zunionstore",
@@ -88,9 +90,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Stores the members of any of several sorted sets.",
         syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
                  [AGGREGATE <SUM | MIN | MAX | COUNT>]",
-        handler: Handler::Write(zunionstore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
-        ..STORING
+        ..STORING.write(Change::Any, Returns::Short, Pages::Union(2), zunionstore)
     },
     Command {
         name: "zinterstore",
@@ -98,9 +99,13 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Stores the members that all of several sorted sets have.",
         syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
                  [AGGREGATE <SUM | MIN | MAX | COUNT>]",
-        handler: Handler::Write(zinterstore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
-        ..STORING
+        ..STORING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::Intersection,
+            zinterstore,
+        )
     },
     Command {
         name: "zdiffstore",
@@ -108,9 +113,13 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: DIFF_COST,
         summary: "Stores the members of a sorted set that no other has.",
         syntax: "destination numkeys key [key ...]",
-        handler: Handler::Write(zdiffstore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
-        ..STORING
+        ..STORING.write(
+            Change::Any,
+            Returns::Short,
+            Pages::Difference(3),
+            zdiffstore,
+        )
     },
 ];
 

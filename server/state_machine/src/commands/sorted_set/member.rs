@@ -8,7 +8,8 @@ use super::{ROW, write_score};
 use crate::commands::flags::{FAST, READONLY};
 use crate::commands::key_uses;
 use crate::commands::scan::{self, ScanOptions, Walk};
-use crate::commands::{Command, CommandError, Handler, Outcome, ReadContext, is_option};
+use crate::commands::{Command, CommandError, Outcome, ReadContext, is_option};
+use crate::commands::{Pages, Returns};
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
@@ -18,9 +19,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Replies with the score of a member.",
         syntax: "key member",
-        handler: Handler::Read(zscore),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::SCORES, zscore)
     },
     Command {
         name: "zmscore",
@@ -30,9 +30,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members asked for",
         summary: "Replies with the scores of several members.",
         syntax: "key member [member ...]",
-        handler: Handler::Read(zmscore),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::SCORES, zmscore)
     },
     Command {
         name: "zcard",
@@ -41,9 +40,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Counts the members of a sorted set.",
         syntax: "key",
-        handler: Handler::Read(zcard),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, zcard)
     },
     Command {
         name: "zrank",
@@ -53,9 +51,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)) where N is the size of the sorted set",
         summary: "Tells how many members have a lower place than a member.",
         syntax: "key member [WITHSCORE]",
-        handler: Handler::Read(zrank),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::RANK, zrank)
     },
     Command {
         name: "zrevrank",
@@ -65,9 +62,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)) where N is the size of the sorted set",
         summary: "Tells how many members have a higher place than a member.",
         syntax: "key member [WITHSCORE]",
-        handler: Handler::Read(zrevrank),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::RANK, zrevrank)
     },
     Command {
         name: "zscan",
@@ -77,10 +73,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(1) for a call, O(N) for a whole iteration over N members",
         summary: "Lists members and scores a few at a time, from a cursor to the next.",
         syntax: "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
-        handler: Handler::Read(zscan),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::ZSET_SCAN, zscan)
     },
 ];
 

@@ -26,10 +26,11 @@ use std::ops::Range;
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_keyspace::{Scored, SortedSetRef};
 
-use super::{Category, Command, DEFAULT, Group, Keys};
+use super::{Category, DEFAULT, Group, Keys};
+use crate::commands::Family;
 
 /// Common fields of most rows.
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::Sortedset as u32,
     keys: Keys::FIRST,
     group: Group::SortedSet,

@@ -6,16 +6,19 @@ use bailiwick_keyspace::{SortedSet, SortedSetRef};
 use super::bounds::{LexRange, ScoreRange};
 use super::range_query::{By, RangeQuery, RangeSyntax};
 use super::{ROW, write_head, write_ranks};
+use crate::commands::EffectRule;
+use crate::commands::flags::CLAIMS;
 use crate::commands::flags::{DENYOOM, FAST, READONLY, WRITE};
 use crate::commands::growth::SCORED_BYTES;
 use crate::commands::key_uses;
-use crate::commands::{Command, Handler, Keys, Outcome, ReadContext, WriteContext};
+use crate::commands::{Change, Family, Pages, Returns, Split};
+use crate::commands::{Command, Keys, Outcome, ReadContext, WriteContext};
 
 const LOG_N_M: &str =
     "O(log(N)+M) where N is the size of the sorted set and M the number of members returned";
 const LOG_N: &str = "O(log(N)) where N is the size of the sorted set";
 
-const RANGE: Command = Command {
+const RANGE: Family = Family {
     arity: -4,
     flags: READONLY,
     complexity: LOG_N_M,
@@ -28,59 +31,53 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Lists the members in a range of ranks, scores or members.",
         syntax: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
-        handler: Handler::Read(zrange),
         key_uses: &[key_uses::READ],
-        ..RANGE
+        ..RANGE.read(Returns::Part, Pages::ZSET_RANGE, zrange)
     },
     Command {
         name: "zrangebylex",
         since: "2.8.9",
         summary: "Lists the members between two members, where all scores are equal.",
         syntax: "key min max [LIMIT offset count]",
-        handler: Handler::Read(zrangebylex),
         key_uses: &[key_uses::READ],
-        ..RANGE
+        ..RANGE.read(Returns::Part, Pages::BY_LEX, zrangebylex)
     },
     Command {
         name: "zrangebyscore",
         since: "1.0.5",
         summary: "Lists the members between two scores.",
         syntax: "key min max [WITHSCORES] [LIMIT offset count]",
-        handler: Handler::Read(zrangebyscore),
         key_uses: &[key_uses::READ],
-        ..RANGE
+        ..RANGE.read(Returns::Part, Pages::BY_SCORE, zrangebyscore)
     },
     Command {
         name: "zrevrange",
         since: "1.2.0",
         summary: "Lists the members in a range of ranks, which count from the highest score.",
         syntax: "key start stop [WITHSCORES]",
-        handler: Handler::Read(zrevrange),
         key_uses: &[key_uses::READ],
-        ..RANGE
+        ..RANGE.read(Returns::Part, Pages::BY_RANK_DOWN, zrevrange)
     },
     Command {
         name: "zrevrangebylex",
         since: "2.8.9",
         summary: "Lists the members between two members backwards, where all scores are equal.",
         syntax: "key max min [LIMIT offset count]",
-        handler: Handler::Read(zrevrangebylex),
         key_uses: &[key_uses::READ],
-        ..RANGE
+        ..RANGE.read(Returns::Part, Pages::BY_LEX_DOWN, zrevrangebylex)
     },
     Command {
         name: "zrevrangebyscore",
         since: "2.2.0",
         summary: "Lists the members between two scores, the highest first.",
         syntax: "key max min [WITHSCORES] [LIMIT offset count]",
-        handler: Handler::Read(zrevrangebyscore),
         key_uses: &[key_uses::READ],
-        ..RANGE
+        ..RANGE.read(Returns::Part, Pages::BY_SCORE_DOWN, zrevrangebyscore)
     },
     Command {
         name: "zrangestore",
         arity: -5,
-        flags: WRITE | DENYOOM,
+        flags: WRITE | DENYOOM | CLAIMS,
         keys: Keys::Range {
             first: 1,
             last: 2,
@@ -89,9 +86,15 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "6.2.0",
         summary: "Stores the members in a range of ranks, scores or members.",
         syntax: "dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
-        handler: Handler::Write(zrangestore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
-        ..RANGE
+        effects: EffectRule::FIRST_VALUE,
+        split: Split::Never,
+        ..RANGE.write(
+            Change::Any,
+            Returns::Short,
+            Pages::STORED_RANGE,
+            zrangestore,
+        )
     },
     Command {
         name: "zcount",
@@ -101,9 +104,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: LOG_N,
         summary: "Counts the members between two scores.",
         syntax: "key min max",
-        handler: Handler::Read(zcount),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::SCORE_BOUNDS, zcount)
     },
     Command {
         name: "zlexcount",
@@ -113,9 +115,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: LOG_N,
         summary: "Counts the members between two members, where all scores are equal.",
         syntax: "key min max",
-        handler: Handler::Read(zlexcount),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::LEX_BOUNDS, zlexcount)
     },
 ];
 

@@ -9,11 +9,13 @@ use bailiwick_keyspace::{Elements, SortedSet, SortedSetRef};
 use super::range_query::{By, RangeBounds};
 use super::{ROW, write_head, write_member, write_ranks};
 use crate::commands::context::is_absent_or;
+use crate::commands::flags::REPEATABLE;
 use crate::commands::flags::{FAST, WRITE};
 use crate::commands::key_uses;
 use crate::commands::parse::integer;
+use crate::commands::{Change, Family, Pages, Returns, Split};
 use crate::commands::{
-    Command, CommandError, Handler, Keys, Noop, NoopReply, Outcome, WriteContext, is_option,
+    Command, CommandError, Keys, Noop, NoopReply, Outcome, WriteContext, is_option,
 };
 
 const LOG_N_M: &str =
@@ -22,9 +24,9 @@ const NEGATIVE: CommandError = CommandError::text("ERR value is out of range, mu
 const NO_KEYS: CommandError = CommandError::text("ERR numkeys should be greater than 0");
 const NO_COUNT: CommandError = CommandError::text("ERR count should be greater than 0");
 
-const REMOVAL: Command = Command {
+const REMOVAL: Family = Family {
     arity: 4,
-    flags: WRITE,
+    flags: WRITE | REPEATABLE,
     complexity: LOG_N_M,
     ..ROW
 };
@@ -33,11 +35,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zrem",
         arity: -3,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE,
         since: "1.2.0",
         summary: "Removes members from a sorted set.",
         syntax: "key member [member ...]",
-        handler: Handler::Write(zrem),
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: |entry, args| {
@@ -46,58 +47,73 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             reply: NoopReply::Zero,
         }),
         key_uses: &[key_uses::TRIM],
-        ..REMOVAL
+        ..REMOVAL.write(Change::Shrinks, Returns::Short, Pages::ZSET_REMOVE, zrem)
     },
     Command {
         name: "zremrangebylex",
         since: "2.8.9",
         summary: "Removes the members between two members, where all scores are equal.",
         syntax: "key min max",
-        handler: Handler::Write(zremrangebylex),
         key_uses: &[key_uses::TRIM],
-        ..REMOVAL
+        ..REMOVAL.write(
+            Change::Shrinks,
+            Returns::Short,
+            Pages::CUT_LEX,
+            zremrangebylex,
+        )
     },
     Command {
         name: "zremrangebyrank",
         since: "2.0.0",
         summary: "Removes the members in a range of ranks.",
         syntax: "key start stop",
-        handler: Handler::Write(zremrangebyrank),
         key_uses: &[key_uses::TRIM],
-        ..REMOVAL
+        ..REMOVAL.write(
+            Change::Shrinks,
+            Returns::Short,
+            Pages::CUT_RANKS,
+            zremrangebyrank,
+        )
     },
     Command {
         name: "zremrangebyscore",
         since: "1.2.0",
         summary: "Removes the members between two scores.",
         syntax: "key min max",
-        handler: Handler::Write(zremrangebyscore),
         key_uses: &[key_uses::TRIM],
-        ..REMOVAL
+        ..REMOVAL.write(
+            Change::Shrinks,
+            Returns::Short,
+            Pages::CUT_SCORES,
+            zremrangebyscore,
+        )
     },
     Command {
         name: "zpopmax",
         arity: -2,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE,
         since: "5.0.0",
         summary: "Removes the members with the highest scores and replies with them.",
         syntax: "key [count]",
-        handler: Handler::Write(zpopmax),
         noop: Noop::if_absent(NoopReply::EmptyArray),
         key_uses: &[key_uses::REMOVE],
-        ..REMOVAL
+        ..REMOVAL.write(
+            Change::Shrinks,
+            Returns::Popped,
+            Pages::POP_HIGHEST,
+            zpopmax,
+        )
     },
     Command {
         name: "zpopmin",
         arity: -2,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE,
         since: "5.0.0",
         summary: "Removes the members with the lowest scores and replies with them.",
         syntax: "key [count]",
-        handler: Handler::Write(zpopmin),
         noop: Noop::if_absent(NoopReply::EmptyArray),
         key_uses: &[key_uses::REMOVE],
-        ..REMOVAL
+        ..REMOVAL.write(Change::Shrinks, Returns::Popped, Pages::POP_LOWEST, zpopmin)
     },
     Command {
         name: "zmpop",
@@ -108,9 +124,14 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
                      and M the number of members removed",
         summary: "Removes the lowest or highest members of the first sorted set that is there.",
         syntax: "numkeys key [key ...] <MIN | MAX> [COUNT count]",
-        handler: Handler::Write(zmpop),
         key_uses: &[key_uses::REMOVE],
-        ..REMOVAL
+        split: Split::Sources,
+        ..REMOVAL.write(
+            Change::Shrinks,
+            Returns::Popped,
+            Pages::ZSET_MULTI_POP,
+            zmpop,
+        )
     },
 ];
 

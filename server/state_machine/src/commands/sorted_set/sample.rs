@@ -9,7 +9,8 @@ use super::{ROW, write_head, write_ranks};
 use crate::commands::flags::READONLY;
 use crate::commands::key_uses;
 use crate::commands::random::{self, SampleSize};
-use crate::commands::{Command, CommandError, Handler, Outcome, ReadContext, is_option};
+use crate::commands::{Command, CommandError, Outcome, ReadContext, is_option};
+use crate::commands::{Pages, Returns};
 
 const OUT_OF_RANGE: CommandError = CommandError::text("ERR value is out of range");
 
@@ -21,10 +22,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     complexity: "O(N*log(M)) where N is the number of members returned and M the size of the set",
     summary: "Replies with members chosen at random.",
     syntax: "key [count [WITHSCORES]]",
-    handler: Handler::Read(zrandmember),
     tips: &["nondeterministic_output"],
     key_uses: &[key_uses::READ],
-    ..ROW
+    ..ROW.read(Returns::Part, Pages::ZSET_SAMPLE, zrandmember)
 }];
 
 fn zrandmember(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -6,15 +6,17 @@ use bailiwick_keyspace::stream::{Kept, ProducerRecord, References, Stream, Trim,
 use bailiwick_keyspace::{StreamId, Threshold, Thresholds};
 
 use super::super::parse::integer;
-use super::super::{Command, CommandError, Handler, Outcome, WriteContext, is_option};
+use super::super::{Command, CommandError, Outcome, WriteContext, is_option};
 use super::ROW;
 use super::delete::references_at;
 use super::group::announce;
 use super::id::{self, NewId};
 use super::producers::{ProducerOption, is_from_master, note_duplicate};
 use super::reply::write_id;
+use crate::commands::EffectRule;
 use crate::commands::flags::{DENYOOM, FAST, WRITE};
 use crate::commands::key_uses;
+use crate::commands::{Change, Pages, Returns};
 
 const TOO_SMALL: CommandError = CommandError::text(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
@@ -63,10 +65,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         syntax: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] \
                  [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] \
                  <* | id> field value [field value ...]",
-        handler: Handler::Write(xadd),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        effects: EffectRule::STREAM_ADD,
+        ..ROW.write(Change::Any, Returns::Short, Pages::STREAM_ADD, xadd)
     },
     Command {
         name: "xtrim",
@@ -75,10 +77,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of entries removed, most of them by whole nodes.",
         summary: "Removes entries from the beginning of a stream.",
         syntax: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
-        handler: Handler::Write(xtrim),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::TRIM],
-        ..ROW
+        effects: EffectRule::STREAM_TRIM,
+        ..ROW.write(Change::Shrinks, Returns::Short, Pages::STREAM_TRIM, xtrim)
     },
 ];
 

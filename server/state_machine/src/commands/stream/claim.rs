@@ -6,13 +6,16 @@ use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
 
 use super::super::parse::integer;
-use super::super::{Command, CommandError, Handler, Outcome, WriteContext, is_option};
+use super::super::{Command, CommandError, Outcome, WriteContext, is_option};
 use super::group::{CONSUMER_CREATED, announce};
 use super::reply::{write_entry, write_id};
 use super::{ROW, id, no_group};
+use crate::commands::EffectRule;
 use crate::commands::client_clock::ClientClock;
+use crate::commands::flags::REPEATS_VALUES;
 use crate::commands::flags::{FAST, WRITE};
 use crate::commands::key_uses;
+use crate::commands::{Change, Pages, Returns};
 
 /// Number of pending entries that XAUTOCLAIM checks for each requested one.
 const ATTEMPTS_FACTOR: u64 = 10;
@@ -31,16 +34,16 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "xclaim",
         arity: -6,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATS_VALUES,
         complexity: "O(log N) for each entry, N being the number of pending ones.",
         summary: "Makes a consumer the owner of pending entries.",
         syntax: "key group consumer min-idle-time id [id ...] [IDLE ms] \
                  [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] \
                  [LASTID lastid]",
-        handler: Handler::Write(xclaim),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        effects: EffectRule::CLAIMED,
+        ..ROW.write(Change::Edits, Returns::Named, Pages::CLAIMED, xclaim)
     },
     Command {
         name: "xautoclaim",
@@ -50,10 +53,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being COUNT.",
         summary: "Makes a consumer the owner of entries that have been pending for long.",
         syntax: "key group consumer min-idle-time start [COUNT count] [JUSTID]",
-        handler: Handler::Write(xautoclaim),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::TRIM],
-        ..ROW
+        effects: EffectRule::CLAIMED,
+        ..ROW.write(Change::Edits, Returns::Part, Pages::SWEPT, xautoclaim)
     },
 ];
 

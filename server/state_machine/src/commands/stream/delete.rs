@@ -5,11 +5,12 @@ use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{References, Stream};
 
 use super::{ROW, id};
+use crate::commands::EffectRule;
+use crate::commands::Event;
 use crate::commands::flags::{FAST, WRITE};
 use crate::commands::parse::integer;
-use crate::commands::{
-    Command, CommandError, Flag, Handler, Outcome, WriteContext, is_option, key_uses,
-};
+use crate::commands::{Change, Family, Pages, Returns};
+use crate::commands::{Command, CommandError, Flag, Outcome, WriteContext, is_option, key_uses};
 
 const BAD_COUNT: CommandError = CommandError::text("ERR Number of IDs must be a positive integer");
 const TOO_FEW: CommandError =
@@ -20,10 +21,12 @@ const ABSENT: i64 = -1;
 const DELETED: i64 = 1;
 const REFERENCED: i64 = 2;
 
-const DELETION: Command = Command {
-    flags: WRITE | FAST | Flag::Level6 as u32,
+const DELETION: Family = Family {
+    flags: WRITE | FAST | Flag::Level6 as u64,
     since: "8.2.0",
     complexity: "O(G) for each entry, G being the number of groups.",
+    effects: EffectRule::DELETED_ENTRIES,
+    event: Event::As("xdel"),
     ..ROW
 };
 
@@ -34,18 +37,26 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -5,
         summary: "Deletes entries of a stream, with regard to the groups that refer to them.",
         syntax: "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
-        handler: Handler::Write(|ctx, args, out| delete(ctx, args, None, out)),
         key_uses: &[key_uses::SHORTEN],
-        ..DELETION
+        ..DELETION.write(
+            Change::Shrinks,
+            Returns::Short,
+            Pages::STREAM_DELETE_EX,
+            |ctx, args, out| delete(ctx, args, None, out),
+        )
     },
     Command {
         name: "xackdel",
         arity: -6,
         summary: "Acknowledges entries for a group, and deletes them.",
         syntax: "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
-        handler: Handler::Write(|ctx, args, out| delete(ctx, args, Some(args.arg(2)), out)),
         key_uses: &[&["RW", "update", "delete"]],
-        ..DELETION
+        ..DELETION.write(
+            Change::Shrinks,
+            Returns::Short,
+            Pages::STREAM_ACK_DELETE,
+            |ctx, args, out| delete(ctx, args, Some(args.arg(2)), out),
+        )
     },
 ];
 

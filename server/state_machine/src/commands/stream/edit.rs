@@ -5,11 +5,13 @@ use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::Stream;
 
 use super::super::parse::integer;
-use super::super::{Command, CommandError, Handler, Outcome, ReadContext, WriteContext, is_option};
+use super::super::{Command, CommandError, Outcome, ReadContext, WriteContext, is_option};
 use super::group::announce;
 use super::{ROW, id};
+use crate::commands::flags::REPEATABLE;
 use crate::commands::flags::{DENYOOM, FAST, READONLY, WRITE};
 use crate::commands::key_uses;
+use crate::commands::{Change, Pages, Returns};
 
 /// The rows of this module.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
@@ -19,30 +21,27 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST,
         summary: "Tells how many entries a stream has.",
         syntax: "key",
-        handler: Handler::Read(xlen),
         key_uses: &[key_uses::INSPECT],
-        ..ROW
+        ..ROW.read(Returns::Short, Pages::None, xlen)
     },
     Command {
         name: "xdel",
         arity: -3,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE,
         complexity: "O(1) for each entry.",
         summary: "Deletes entries of a stream by their IDs.",
         syntax: "key id [id ...]",
-        handler: Handler::Write(xdel),
         key_uses: &[key_uses::TRIM],
-        ..ROW
+        ..ROW.write(Change::Shrinks, Returns::Short, Pages::STREAM_DELETE, xdel)
     },
     Command {
         name: "xsetid",
         arity: -3,
-        flags: WRITE | DENYOOM | FAST,
+        flags: WRITE | DENYOOM | FAST | REPEATABLE,
         summary: "Sets the last ID of a stream, and what it remembers of its past.",
         syntax: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
-        handler: Handler::Write(xsetid),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        ..ROW.write(Change::Any, Returns::Short, Pages::STREAM_ENDS, xsetid)
     },
 ];
 

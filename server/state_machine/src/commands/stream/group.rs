@@ -8,12 +8,14 @@ use bailiwick_keyspace::{Aggregate, Expiry, NewValue, StreamId};
 use super::super::key_change::class;
 use super::super::parse::integer;
 use super::super::{
-    Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome, WriteContext,
-    is_option,
+    Command, CommandError, DEFAULT, Flag, Keys, NodeCommand, Outcome, WriteContext, is_option,
 };
 use super::{ROW, bad_subcommand, id, lag, no_group_in};
+use crate::commands::EffectRule;
+use crate::commands::flags::REPEATABLE;
 use crate::commands::flags::{DENYOOM, FAST, WRITE};
 use crate::commands::key_uses;
+use crate::commands::{Change, Family, Pages, Returns};
 
 const NO_KEY: CommandError = CommandError::text(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use \
@@ -30,23 +32,21 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "5.0.0",
         complexity: "Depends on subcommand.",
         summary: "Manages consumer groups.",
-        subcommands: SUBCOMMANDS,
-        ..DEFAULT
+        ..DEFAULT.container(SUBCOMMANDS)
     },
     Command {
         name: "xack",
         arity: -4,
-        flags: WRITE | FAST,
+        flags: WRITE | FAST | REPEATABLE,
         complexity: "O(log N) for each entry, N being the number of pending ones.",
         summary: "Tells a group that entries have been dealt with.",
         syntax: "key group id [id ...]",
-        handler: Handler::Write(xack),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        ..ROW.write(Change::Shrinks, Returns::Short, Pages::ACKNOWLEDGED, xack)
     },
 ];
 
-const SUBCOMMAND: Command = Command {
+const SUBCOMMAND: Family = Family {
     flags: WRITE,
     keys: Keys::Range {
         first: 2,
@@ -54,6 +54,7 @@ const SUBCOMMAND: Command = Command {
         step: 1,
     },
     parent: "xgroup",
+    effects: EffectRule::GROUP,
     ..ROW
 };
 
@@ -64,9 +65,8 @@ static SUBCOMMANDS: &[Command] = &[
         flags: WRITE | DENYOOM,
         summary: "Creates a group that reads what comes behind an ID.",
         syntax: "key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
-        handler: Handler::Write(create),
         key_uses: &[key_uses::EXTEND],
-        ..SUBCOMMAND
+        ..SUBCOMMAND.write(Change::Any, Returns::Short, Pages::GROUP, create)
     },
     Command {
         name: "createconsumer",
@@ -75,18 +75,26 @@ static SUBCOMMANDS: &[Command] = &[
         since: "6.2.0",
         summary: "Adds a consumer to a group.",
         syntax: "key group consumer",
-        handler: Handler::Write(create_consumer),
         key_uses: &[key_uses::EXTEND],
-        ..SUBCOMMAND
+        ..SUBCOMMAND.write(
+            Change::Any,
+            Returns::Short,
+            Pages::CONSUMER,
+            create_consumer,
+        )
     },
     Command {
         name: "delconsumer",
         arity: 5,
         summary: "Removes a consumer, and what it has not acknowledged, from a group.",
         syntax: "key group consumer",
-        handler: Handler::Write(delete_consumer),
         key_uses: &[key_uses::TRIM],
-        ..SUBCOMMAND
+        ..SUBCOMMAND.write(
+            Change::Shrinks,
+            Returns::Short,
+            Pages::CONSUMER_PENDING,
+            delete_consumer,
+        )
     },
     Command {
         name: "destroy",
@@ -94,27 +102,24 @@ static SUBCOMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of pending entries.",
         summary: "Removes a group.",
         syntax: "key group",
-        handler: Handler::Write(destroy),
         key_uses: &[key_uses::TRIM],
-        ..SUBCOMMAND
+        ..SUBCOMMAND.write(Change::Removes, Returns::Short, Pages::GROUP, destroy)
     },
     Command {
         name: "help",
         arity: 2,
-        flags: Flag::Loading as u32 | Flag::Stale as u32,
+        flags: Flag::Loading as u64 | Flag::Stale as u64,
         keys: Keys::None,
         summary: "Lists the subcommands.",
-        handler: Handler::Node(NodeCommand::Help),
-        ..SUBCOMMAND
+        ..SUBCOMMAND.node(NodeCommand::Help)
     },
     Command {
         name: "setid",
         arity: -5,
         summary: "Lets a group go on behind another ID.",
         syntax: "key group <id | $> [ENTRIESREAD entries-read]",
-        handler: Handler::Write(set_id),
         key_uses: &[key_uses::UPDATE],
-        ..SUBCOMMAND
+        ..SUBCOMMAND.write(Change::Any, Returns::Short, Pages::GROUP, set_id)
     },
 ];
 

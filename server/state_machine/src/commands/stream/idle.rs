@@ -13,21 +13,22 @@ use bailiwick_keyspace::{Keyspace, StreamId};
 use super::ROW;
 use super::read::ReadRequest;
 use crate::commands::context::held;
+use crate::commands::flags::UNSYNCED;
 use crate::commands::flags::{INTERNAL, WRITE};
-use crate::commands::{Command, CommandError, Flag, Handler, Keys, Outcome, WriteContext};
+use crate::commands::{Change, Pages, Returns};
+use crate::commands::{Command, CommandError, Flag, Keys, Outcome, WriteContext};
 use crate::waiters::Waiter;
 
 /// The rows of this module.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "_recheck",
     arity: -7,
-    flags: WRITE | INTERNAL | Flag::Level6 as u32,
+    flags: WRITE | INTERNAL | Flag::Level6 as u64 | UNSYNCED,
     keys: Keys::Streams { from: 4 },
     since: "0.1.0",
     summary: "Lets consumers that wait for idle entries try again.",
     syntax: "arg [arg ...]",
-    handler: Handler::Write(recheck),
-    ..ROW
+    ..ROW.write(Change::Any, Returns::Short, Pages::GROUP_READ, recheck)
 }];
 
 /// Returns the `_RECHECK` for a waiting request that needs it.

@@ -7,14 +7,14 @@ use bailiwick_keyspace::{ClockOffset, StreamId, Threshold};
 
 use super::super::parse::integer;
 use super::super::{
-    Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome, ReadContext,
-    is_option,
+    Command, CommandError, DEFAULT, Flag, Keys, NodeCommand, Outcome, ReadContext, is_option,
 };
 use super::pending::delivery_time;
 use super::reply::{at_most, write_entries, write_entry, write_id};
 use super::{ROW, bad_subcommand, lag, no_group_in};
 use crate::commands::flags::READONLY;
 use crate::commands::key_uses;
+use crate::commands::{Family, Pages, Returns};
 
 /// Default number of entries of each kind shown by FULL.
 const DEFAULT_COUNT: u64 = 10;
@@ -30,11 +30,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     since: "5.0.0",
     complexity: "Depends on subcommand.",
     summary: "Looks into streams, groups and consumers.",
-    subcommands: SUBCOMMANDS,
-    ..DEFAULT
+    ..DEFAULT.container(SUBCOMMANDS)
 }];
 
-const SUBCOMMAND: Command = Command {
+const SUBCOMMAND: Family = Family {
     flags: READONLY,
     keys: Keys::Range {
         first: 2,
@@ -51,37 +50,33 @@ static SUBCOMMANDS: &[Command] = &[
         arity: 4,
         summary: "Describes the consumers of a group.",
         syntax: "key group",
-        handler: Handler::Read(consumers),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
-        ..SUBCOMMAND
+        ..SUBCOMMAND.read(Returns::Part, Pages::CONSUMERS, consumers)
     },
     Command {
         name: "groups",
         arity: 3,
         summary: "Describes the groups of a stream.",
         syntax: "key",
-        handler: Handler::Read(groups),
         key_uses: &[key_uses::READ],
-        ..SUBCOMMAND
+        ..SUBCOMMAND.read(Returns::Part, Pages::STREAM_GROUPS, groups)
     },
     Command {
         name: "help",
         arity: 2,
-        flags: Flag::Loading as u32 | Flag::Stale as u32,
+        flags: Flag::Loading as u64 | Flag::Stale as u64,
         keys: Keys::None,
         summary: "Lists the subcommands.",
-        handler: Handler::Node(NodeCommand::Help),
-        ..SUBCOMMAND
+        ..SUBCOMMAND.node(NodeCommand::Help)
     },
     Command {
         name: "stream",
         arity: -3,
         summary: "Describes a stream, with FULL its entries, groups and consumers too.",
         syntax: "key [FULL [COUNT count]]",
-        handler: Handler::Read(stream),
         key_uses: &[key_uses::READ],
-        ..SUBCOMMAND
+        ..SUBCOMMAND.read(Returns::Part, Pages::STREAM_INFO, stream)
     },
 ];
 

@@ -24,10 +24,11 @@ mod tests;
 
 pub(super) use read_group::{is_seen, no_group_to_read, would_wait_in_group};
 
-use super::{Category, Command, CommandError, DEFAULT, Group, Keys};
+use super::{Category, CommandError, DEFAULT, Group, Keys};
+use crate::commands::Family;
 
 /// Common fields of the rows about streams.
-const ROW: Command = Command {
+const ROW: Family = Family {
     categories: Category::Stream as u32,
     keys: Keys::FIRST,
     group: Group::Stream,

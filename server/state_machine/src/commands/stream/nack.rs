@@ -6,9 +6,11 @@ use bailiwick_keyspace::stream::{Entries, Group, Stream};
 
 use super::claim::{MAX_DELIVERIES, check_group};
 use super::{ROW, id, text};
+use crate::commands::EffectRule;
 use crate::commands::flags::{FAST, LEVEL_8, WRITE};
 use crate::commands::parse::integer;
-use crate::commands::{Command, CommandError, Handler, Outcome, WriteContext, is_option, key_uses};
+use crate::commands::{Change, Pages, Returns};
+use crate::commands::{Command, CommandError, Outcome, WriteContext, is_option, key_uses};
 
 const BAD_MODE: CommandError = CommandError::text("ERR mode must be SILENT, FAIL, or FATAL");
 const BAD_COUNT: CommandError = CommandError::text("ERR numids must be a positive integer");
@@ -25,9 +27,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     complexity: "O(log N) for each entry, N being the number of pending ones.",
     summary: "Gives pending entries back to their group, for another delivery.",
     syntax: "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
-    handler: Handler::Write(xnack),
     key_uses: &[key_uses::UPDATE],
-    ..ROW
+    effects: EffectRule::RETURNED,
+    ..ROW.write(Change::Any, Returns::Short, Pages::RETURNED, xnack)
 }];
 
 /// What becomes of an entry's number of deliveries.

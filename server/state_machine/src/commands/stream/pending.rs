@@ -5,11 +5,12 @@ use bailiwick_keyspace::stream::{Group, Pending, Stream};
 use bailiwick_keyspace::{ClockOffset, StreamId};
 
 use super::super::parse::integer;
-use super::super::{Command, CommandError, Handler, Outcome, ReadContext, is_option};
+use super::super::{Command, CommandError, Outcome, ReadContext, is_option};
 use super::reply::write_id;
 use super::{ROW, id, no_group};
 use crate::commands::flags::READONLY;
 use crate::commands::key_uses;
+use crate::commands::{Pages, Returns};
 
 /// The rows of this module.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
@@ -19,10 +20,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     complexity: "O(N), N being the number of entries looked at, or of consumers.",
     summary: "Tells what has been delivered to whom and not acknowledged.",
     syntax: "key group [[IDLE min-idle-time] start end count [consumer]]",
-    handler: Handler::Read(xpending),
     tips: &["nondeterministic_output"],
     key_uses: &[key_uses::READ],
-    ..ROW
+    ..ROW.read(Returns::Part, Pages::PENDING, xpending)
 }];
 
 /// Selection of pending entries.

@@ -11,9 +11,11 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::ROW;
 use super::id::{self, NewId};
+use crate::commands::EffectRule;
 use crate::commands::flags::{DENYOOM, FAST, INTERNAL, LEVEL_8, LEVEL_9, WRITE};
 use crate::commands::parse::integer;
-use crate::commands::{Command, CommandError, Handler, Outcome, WriteContext, is_option, key_uses};
+use crate::commands::{Change, Pages, Returns};
+use crate::commands::{Command, CommandError, Outcome, WriteContext, is_option, key_uses};
 
 const NO_PARAMETER: CommandError =
     CommandError::text("ERR At least one parameter must be specified");
@@ -29,9 +31,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "8.6.0",
         summary: "Sets how long, and how many, messages of each producer a stream remembers.",
         syntax: "key [IDMP-DURATION duration] [IDMP-MAXSIZE maxsize]",
-        handler: Handler::Write(xcfgset),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        effects: EffectRule::PRODUCERS,
+        ..ROW.write(Change::Any, Returns::Short, Pages::None, xcfgset)
     },
     Command {
         name: "xidmprecord",
@@ -40,17 +42,26 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "8.6.2",
         summary: "Records which message of a producer an existing entry came from.",
         syntax: "key pid iid stream-id",
-        handler: Handler::Write(xidmprecord),
         key_uses: &[key_uses::UPDATE],
-        ..ROW
+        effects: EffectRule::PRODUCER_RECORD,
+        ..ROW.write(
+            Change::Any,
+            Returns::Short,
+            Pages::PRODUCER_RECORD,
+            xidmprecord,
+        )
     },
     // key -> OK. Removes some expired records, if the key holds a stream.
     Command {
         name: "_expirerecords",
         arity: 2,
         flags: INTERNAL | WRITE | LEVEL_9,
-        handler: Handler::Write(expire_records),
-        ..ROW
+        ..ROW.write(
+            Change::Any,
+            Returns::Short,
+            Pages::EXPIRED_RECORDS,
+            expire_records,
+        )
     },
 ];
 

@@ -4,35 +4,35 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::stream::{EntryRange, Stream};
 
 use super::super::parse::integer;
-use super::super::{Command, CommandError, Handler, Outcome, ReadContext, is_option};
+use super::super::{Command, CommandError, Outcome, ReadContext, is_option};
 use super::reply::write_entries;
 use super::{ROW, id};
 use crate::commands::flags::READONLY;
+use crate::commands::flags::WALKS;
 use crate::commands::key_uses;
+use crate::commands::{Pages, Returns};
 
 /// The rows of this module.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "xrange",
         arity: -4,
-        flags: READONLY,
+        flags: READONLY | WALKS,
         complexity: "O(N), N being the number of entries returned.",
         summary: "Replies with the entries from one ID to another.",
         syntax: "key start end [COUNT count]",
-        handler: Handler::Read(xrange),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::STREAM_RANGE, xrange)
     },
     Command {
         name: "xrevrange",
         arity: -4,
-        flags: READONLY,
+        flags: READONLY | WALKS,
         complexity: "O(N), N being the number of entries returned.",
         summary: "Replies with the entries from one ID back to another.",
         syntax: "key end start [COUNT count]",
-        handler: Handler::Read(xrevrange),
         key_uses: &[key_uses::READ],
-        ..ROW
+        ..ROW.read(Returns::Part, Pages::STREAM_RANGE_DOWN, xrevrange)
     },
 ];
 

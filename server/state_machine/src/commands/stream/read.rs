@@ -7,13 +7,14 @@ use bailiwick_keyspace::stream::{EntryRange, Stream};
 
 use super::super::block::{milliseconds, nothing_there};
 use super::super::parse::integer;
-use super::super::{
-    Command, CommandError, Handler, Keys, Outcome, ReadContext, Timeout, is_option,
-};
+use super::super::{Command, CommandError, Keys, Outcome, ReadContext, Timeout, is_option};
 use super::read_group::xreadgroup;
 use super::reply::write_entries;
 use super::{ROW, id};
+use crate::commands::EffectRule;
+use crate::commands::flags::REPEATS_VALUES;
 use crate::commands::flags::{BLOCKING, READONLY, WRITE};
+use crate::commands::{Change, Pages, Returns, Split};
 use crate::commands::{feeds, key_uses};
 use crate::waiters::{AwaitedType, Awaits};
 
@@ -33,23 +34,29 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Replies with the entries of one stream or several behind given IDs.",
         syntax: "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
         timeout: Timeout::Option,
-        handler: Handler::Read(xread),
         key_uses: &[key_uses::READ],
-        ..ROW
+        split: Split::Sources,
+        ..ROW.read(Returns::Part, Pages::STREAM_READ, xread)
     },
     Command {
         name: "xreadgroup",
         arity: -7,
-        flags: WRITE | BLOCKING,
+        flags: WRITE | BLOCKING | REPEATS_VALUES,
         keys: Keys::Streams { from: 4 },
         complexity: "O(N log M), N being the number of entries returned and M that of pending ones.",
         summary: "Delivers new entries to a consumer of a group, or repeats what is pending.",
         syntax: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] \
                  [NOACK] STREAMS key [key ...] id [id ...]",
         timeout: Timeout::Option,
-        handler: Handler::Write(xreadgroup),
         key_uses: &[key_uses::READ],
-        ..ROW
+        effects: EffectRule::GroupRead,
+        split: Split::Sources,
+        ..ROW.write(
+            Change::Edits,
+            Returns::NewEntries,
+            Pages::GROUP_READ,
+            xreadgroup,
+        )
     },
 ];
 

@@ -24,6 +24,7 @@ use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes};
 
 use super::{Ran, ReplySink, as_sent};
+use crate::commands::Returns;
 use crate::commands::{Calls, CommandError, CommandRef, Outcome, ScriptReads, returns_data};
 use crate::state::{ReadView, TransactionRefusal};
 
@@ -109,8 +110,7 @@ impl ReplyBudget {
         level.has(Feature::REPLY_BUDGETS)
             && match as_sent(command, args) {
                 Some((command, args)) => returns_data(&command, args),
-                // These fetch the reply of a waiter.
-                None => matches!(command.name, "_look" | "_unblock"),
+                None => command.returns == Returns::Delivered,
             }
     }
 

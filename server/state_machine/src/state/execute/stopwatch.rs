@@ -74,8 +74,7 @@ impl Stopwatch<'_> {
 #[must_use]
 pub fn may_be_slow(command: &Command, args: Args<'_>) -> bool {
     // Redis calls these slow because they may free a large value, which here another thread does.
-    let is_simple = command.has(Flag::Fast)
-        || matches!(command.name, "set" | "setex" | "psetex" | "mset" | "del");
+    let is_simple = command.has(Flag::Fast) || command.has(Flag::Overwrites);
     !is_simple || args.len() >= MANY_ARGS || args.iter().any(|arg| arg.len() >= MANY_BYTES)
 }
 
@@ -87,8 +86,7 @@ pub fn as_sent(mut command: CommandRef, mut args: Args<'_>) -> Option<(CommandRe
         args = Some(args.from(usize::from(at).min(args.len()))).filter(|it| !it.is_empty())?;
         command = lookup_logged(args).ok()?;
     }
-    let is_share = || matches!(command.name, "_scan" | "_flush" | "_flushslots");
-    (!command.has(Flag::Internal) || is_share()).then_some((command, args))
+    (!command.has(Flag::Internal) || command.has(Flag::Share)).then_some((command, args))
 }
 
 #[cfg(test)]

@@ -10,66 +10,8 @@ use bailiwick_authority::transactions::TransactionPart;
 use bailiwick_frame::Args;
 use bailiwick_keyspace::slot_range::prefix_of;
 
-use crate::commands::{self, Command, Keys};
+use crate::commands::{self, Command, Flag, Keys, TransactionStep};
 use crate::state::ItemReader;
-
-/// Internal commands without keys that change none that a reader may show. Those of transactions
-/// write locked keys only; an arriving prefix is not covered yet, and a departing one no longer. Any
-/// command that is not listed counts as a change of all keys.
-static HARMLESS: &[&str] = &[
-    "_abort",
-    "_arrivals",
-    "_arrive",
-    "_commit",
-    "_conclude",
-    "_cordon",
-    "_delegate",
-    "_depart",
-    "_disown",
-    "_divide",
-    "_drain",
-    "_drop",
-    "_dropgroup",
-    "_each",
-    "_fingerprint",
-    "_floor",
-    "_forget",
-    "_forsake",
-    "_founded",
-    "_group",
-    "_import",
-    "_leave",
-    "_level",
-    "_level8",
-    "_level9",
-    "_loadscript",
-    "_look",
-    "_members",
-    "_move",
-    "_nodedrain",
-    "_nodeforget",
-    "_nodejoin",
-    "_planpause",
-    "_purged",
-    "_release",
-    "_resolve",
-    "_rule",
-    "_ruledgroup",
-    "_setconfig",
-    "_setthresholds",
-    "_settle",
-    "_setusers",
-    "_sort",
-    "_spreadrule",
-    "_steer",
-    "_thaw",
-    "_unblock",
-    "_upstream",
-    "_writeoff",
-];
-
-/// Internal commands that end the serving of the prefix in their first argument.
-static SURRENDERS: &[&str] = &["_freeze", "_open"];
 
 /// What a proposal may change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -128,34 +70,27 @@ impl<'a> FootprintBuilder<'a> {
     fn add(&mut self, command: &Command, args: Args<'_>) {
         let is_whole =
             || TransactionPart::decode(args.arg(1)).is_none_or(|it| it.whole_group.is_some());
-        match (command.keys, command.name) {
-            _ if !command.is_write() => {}
-            (_, "_reserve" | "_hold" | "stagekey") => {}
-            (Keys::Inner { at }, _) => {
+        let step = TransactionStep::of(command);
+        match command.keys {
+            _ if !command.is_write() || command.has(Flag::KeepsKeys) => {}
+            Keys::Inner { at } => {
                 let inner = args.from(at.into());
                 if let Some(Ok(command)) = inner.get(0).map(|_| commands::lookup_logged(inner)) {
                     self.add(&command, inner);
                 }
             }
-            (Keys::None, name) if SURRENDERS.contains(&name) => {
-                self.add_move(prefix_of(args.arg(1)))
-            }
-            // Children have no readers, except while they return to a parent that has lost its rule.
-            (Keys::None, "_steps") => {
-                let ends = |at: &usize| matches!(args.arg(*at), b"_FREEZE" | b"_RELEASECHILD");
-                let steps = (2..args.len() - 1).filter(ends);
-                steps.for_each(|at| self.add_move(prefix_of(args.arg(at + 1))));
-            }
-            (Keys::None, name) if HARMLESS.contains(&name) => {}
-            // A reader that lacks a script leaves its calls to the group.
-            (Keys::None, "load") if command.parent == "script" => {}
-            (Keys::None, _) => self.add_all_keys(),
-            (_, name)
-                if (name.starts_with("_prepare") || name.starts_with("_decide")) && is_whole() =>
+            Keys::None => match commands::surrendered_prefixes(command, args) {
+                Some(prefixes) => prefixes.iter().for_each(|it| self.add_move(prefix_of(it))),
+                None => self.add_all_keys(),
+            },
+            _ if matches!(
+                step,
+                Some(TransactionStep::Prepare | TransactionStep::Decide)
+            ) && is_whole() =>
             {
-                self.add_all_keys();
+                self.add_all_keys()
             }
-            (keys, _) => keys.indexes(args).for_each(|at| self.add_key(args.arg(at))),
+            keys => keys.indexes(args).for_each(|at| self.add_key(args.arg(at))),
         }
     }
 

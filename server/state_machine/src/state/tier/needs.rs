@@ -137,15 +137,9 @@ impl NeededValues {
             let (_, args) = copy
                 .get_or_insert_with(|| (address, Arc::new(RequestBuf::of(request.args.iter()))));
             self.hits = self.hits.saturating_sub(1);
-            let (words, name, key_at) = (args.clone(), request.name, request.key_at);
+            let (words, request) = (args.clone(), request.with_args(Args::new(&[], &[])));
             self.read_pages(entry, max_bytes, move |entry, needs| {
-                let args = words.get(0);
-                probe(
-                    PageRequest { name, args, key_at },
-                    entry,
-                    &mut consumed,
-                    needs,
-                );
+                probe(request.with_args(words.get(0)), entry, &mut consumed, needs);
             });
         });
     }

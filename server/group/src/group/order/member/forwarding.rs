@@ -19,6 +19,7 @@ use crate::group::write::encode::logged_requests;
 use crate::group::write::refusal::Refusals;
 use crate::proposal::{Item, Proposal, has_more_blanks};
 use crate::trace::TraceNotice;
+use bailiwick_state_machine::commands::Returns;
 
 /// Size of the requests in all pending proposal batches, beyond which further ones wait. It bounds
 /// what this node adds to an entry, and to the leader's inbox.
@@ -232,7 +233,7 @@ fn only_sets(proposals: &[Box<Proposal>]) -> bool {
             request, command, ..
         } => {
             let args = proposal.request.args(*request);
-            command.name.eq_ignore_ascii_case("set") && args.len() == 3
+            command.returns == Returns::StringIfGet && args.len() == 3
         }
         _ => false,
     };

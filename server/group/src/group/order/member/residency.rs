@@ -13,12 +13,12 @@ use bailiwick_frame::Args;
 use bailiwick_replication::consensus::{Member as MemberId, Replica};
 use bailiwick_replication::{LogIndex, NodeId};
 use bailiwick_state_machine::commands::{Command, CommandError};
-use bailiwick_state_machine::state::{Watched, removes};
-use bailiwick_state_machine::upstream::FollowMode;
+use bailiwick_state_machine::state::Watched;
 
 use super::Member;
 use crate::group::{NodeRegions, Outsider, Shared};
 use crate::proposal::{Item, Proposal};
+use bailiwick_state_machine::commands::{TransactionStep, arriving_prefixes, follows_master};
 
 /// Decides which requests the rules keep out of a group's log.
 pub(super) struct LogGuard<'a> {
@@ -64,35 +64,28 @@ impl<'a> LogGuard<'a> {
         let Some((command, args)) = call else {
             return watched.iter().find_map(|it| self.judge_key(&it.key, false));
         };
-        match command.name {
-            "_arrive" | "_import" | "_drain" | "_arrivals" => {
-                let steps = (2..args.len() - 1).filter(|at| args.arg(*at) == b"_RECEIVE");
-                let prefixes = match command.name {
-                    "_arrivals" => Vec::from_iter(steps.map(|at| at + 1)),
-                    _ => vec![1],
-                };
-                let mut rules = prefixes
-                    .into_iter()
-                    .filter_map(|at| Within::of(self.authority.policies(), args.arg(at)));
-                let (rule, outsider) = rules.find_map(|rule| Some((rule, self.outsider(rule)?)))?;
-                Some(CommandError::composed(format!(
-                    "ERR the destination has {outsider}, which is outside {rule}; see GROUP REMOVE"
-                )))
-            }
-            // The root group logs all of a master's commands, and others what they may not serve.
-            "_follow" if args.arg(3) != [FollowMode::Off as u8] => {
-                let mut rules = Within::all(self.authority.policies());
-                let rule = rules.find(|rule| self.outsider(*rule).is_some())?;
-                Some(CommandError::composed(format!(
-                    "ERR following Redis would break {rule}; remove that rule until the switch"
-                )))
-            }
-            // What is on these disks already may be read and removed. A decider also borrows.
-            name => {
-                let adds = command.is_write() && (!removes(command) || name == "_decideremoval");
-                (command.keys.indexes(args)).find_map(|at| self.judge_key(args.arg(at), adds))
-            }
+        if let Some(prefixes) = arriving_prefixes(command, args) {
+            let policies = self.authority.policies();
+            let mut rules = prefixes
+                .into_iter()
+                .filter_map(|it| Within::of(policies, it));
+            let (rule, outsider) = rules.find_map(|rule| Some((rule, self.outsider(rule)?)))?;
+            return Some(CommandError::composed(format!(
+                "ERR the destination has {outsider}, which is outside {rule}; see GROUP REMOVE"
+            )));
         }
+        // The root group logs all of a master's commands, and others what they may not serve.
+        if follows_master(command, args) {
+            let mut rules = Within::all(self.authority.policies());
+            let rule = rules.find(|rule| self.outsider(*rule).is_some())?;
+            return Some(CommandError::composed(format!(
+                "ERR following Redis would break {rule}; remove that rule until the switch"
+            )));
+        }
+        // What is on these disks already may be read and removed. A decider also borrows.
+        let borrows = TransactionStep::of(command) == Some(TransactionStep::Decide);
+        let adds = command.is_write() && (!command.only_removes() || borrows);
+        (command.keys.indexes(args)).find_map(|at| self.judge_key(args.arg(at), adds))
     }
 
     fn judge_key(&self, key: &[u8], adds: bool) -> Option<CommandError> {

@@ -30,7 +30,10 @@ fn show(argument: &Argument) -> String {
 }
 
 fn parsed(syntax: &'static str) -> Option<String> {
-    let arguments = parse(&Command { syntax, ..DEFAULT })?;
+    let arguments = parse(&Command {
+        syntax,
+        ..DEFAULT.container(&[])
+    })?;
     Some(arguments.iter().map(show).collect::<Vec<_>>().join(" "))
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bailiwick_frame::Protocol;
 use bailiwick_keyspace::{AccessClock, MemoryStore, PageNeeds};
 
-use crate::commands::pages::{Consumed, PageRequest, need_by_type};
+use crate::commands::pages::{Consumed, PageRequest};
 use crate::commands::testing::{Fixture, run, with_args};
 
 const ELEMENTS: usize = 1500;
@@ -91,19 +91,9 @@ fn commands_read_only_the_few_pages_that_were_found() {
         spill(&mut fixture, &store);
         let mut needs = PageNeeds::reading(usize::MAX);
         with_args(line, |args| {
-            let name = line.split(' ').next().unwrap();
-            let value = fixture
-                .keyspace
-                .entry(0, args.arg(1))
-                .unwrap()
-                .resident_object()
-                .unwrap();
-            let request = PageRequest {
-                name,
-                args,
-                key_at: 1,
-            };
-            need_by_type(value, request, &mut Consumed::default(), &mut needs);
+            let entry = fixture.keyspace.entry(0, args.arg(1)).unwrap();
+            let request = PageRequest::of(&crate::commands::lookup(args).unwrap(), args, 1);
+            request.need(entry, &mut Consumed::default(), &mut needs);
         });
         assert!(store.reads.swap(0, Relaxed) <= most, "{line}");
         run(&mut fixture, line);

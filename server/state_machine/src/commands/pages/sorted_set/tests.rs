@@ -85,12 +85,7 @@ fn commands_read_only_the_few_pages_that_were_found() {
     ] {
         let mut needs = PageNeeds::reading(usize::MAX);
         with_args(line, |args| {
-            let name = line.split(' ').next().unwrap();
-            let request = PageRequest {
-                name,
-                args,
-                key_at: 1,
-            };
+            let request = PageRequest::of(&crate::commands::lookup(args).unwrap(), args, 1);
             let probe = |needs: &mut PageNeeds| {
                 super::need(&paged.clone(), request, &mut Consumed::default(), needs)
             };

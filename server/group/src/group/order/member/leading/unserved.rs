@@ -12,7 +12,6 @@ use bailiwick_authority::authority::{Authority, NotServed};
 use bailiwick_replication::consensus::Replica;
 use bailiwick_replication::{Feature, Level};
 use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::state::removes;
 use bailiwick_state_machine::withhold::{
     Judge, first_objection, unserved_keys, withhold, withhold_unserved,
 };
@@ -158,7 +157,7 @@ pub(super) fn substitute(
     let proposal = allowed.as_deref().unwrap_or(&forwarded.proposal);
     let judge: &Judge<'_> = &|_, call| {
         let (command, _) = call?;
-        (command.is_write() && !removes(command)).then(disk_full)
+        (command.is_write() && !command.only_removes()).then(disk_full)
     };
     withhold(proposal, judge).or(allowed)
 }
