@@ -1,6 +1,6 @@
 //! The encoding thresholds, which are the same in all groups.
 //!
-//! Each group keeps them in its state (`commands/thresholds.rs`): a change is an entry of its log.
+//! Each group keeps them in its state (`commands/internal/thresholds.rs`): a change is an entry of its log.
 //! A new group gets those of the root group. A group that cannot be reached, or has members that do
 //! not know the command yet, keeps its old ones, and the caller who set them is told so.
 

@@ -204,9 +204,8 @@ fn announce_target(list: &mut Vec<KeyChange>, from: usize) {
 
 #[cfg(test)]
 mod tests {
-    use crate::commands::testing::{Fixture, run};
-
     use super::of;
+    use crate::commands::testing::{Fixture, run};
 
     /// Returns the events of the commands so far, with their keys.
     fn events(fixture: &Fixture) -> String {

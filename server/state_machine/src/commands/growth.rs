@@ -8,8 +8,8 @@
 //! *Invariant: a claim is computed from arguments and content only,* never from the size of
 //! allocations, which differs between replicas.
 
-use super::Flag;
-use super::{CommandError, Outcome, WriteContext, find, json, sketch};
+use super::redis::{json, sketch};
+use super::{CommandError, Flag, Outcome, WriteContext, find};
 
 /// What is claimed for an element of a list or a set beside its bytes, and for a word that a script
 /// passes to a write.

@@ -4,7 +4,7 @@ use bailiwick_authority::authority::{Authority, NotServed};
 use bailiwick_frame::Args;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
-use super::cross_group::handles_locks;
+use super::internal::cross_group::handles_locks;
 use super::{Command, FanOut, Flag, Keys};
 
 /// Returns the reason why a group with this authority must not run a command: one of its keys is

@@ -4,9 +4,9 @@
 use bailiwick_frame::Args;
 use bailiwick_keyspace::list::End::{self, Back, Front};
 
-use super::list_move::{ListMultiPop, end};
 use super::parse::non_negative;
-use super::sorted_set::remove::{self, SortedSetMultiPop};
+use super::redis::list_move::{ListMultiPop, end};
+use super::redis::sorted_set::remove::{self, SortedSetMultiPop};
 use super::{Command, Group, Pages};
 
 /// The elements that a request pops from the first of its keys that exists.

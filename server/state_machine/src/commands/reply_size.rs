@@ -12,11 +12,11 @@ use bailiwick_keyspace::{
     Elements, Entry, Keyspace, Object, ObjectRef, Stream, StreamId, ValueRef, list,
 };
 
-use super::list::{outermost, span};
 use super::pages::counted_fields;
 use super::parse::integer;
 use super::pop::Pop;
-use super::stream::read::ReadRequest;
+use super::redis::list::{outermost, span};
+use super::redis::stream::read::ReadRequest;
 use super::{Command, Group, Keys, Returns, is_option};
 
 /// Room for the header of an element, and for a score or an ID.

@@ -6,8 +6,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
 
 use super::glob::Glob;
-use super::parse;
-use super::{CommandError, is_option};
+use super::{CommandError, is_option, parse};
 
 /// Default number of elements to visit.
 const DEFAULT_COUNT: usize = 10;

@@ -9,12 +9,11 @@ use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::list::End;
 
-use super::Split;
-use super::block::{TOO_LONG, is_too_long};
+use super::internal::block::{TOO_LONG, is_too_long};
 use super::pop::Pop;
-use super::stream::{id, read::ReadRequest};
-use super::{Command, Outcome, timeout_of};
-use super::{Group, Keys};
+use super::redis::stream::id;
+use super::redis::stream::read::ReadRequest;
+use super::{Command, Group, Keys, Outcome, Split, timeout_of};
 use bailiwick_ids::Feature;
 
 /// Maximum size of all copies of the options, if a request is repeated for each of its streams.

@@ -12,9 +12,9 @@ use bailiwick_frame::{Args, Encoder, Limits, Parser, Protocol, Requests};
 use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{AccessClock, Keyspace, Stamp};
 
-use super::{Answers, GivenAnswers, ScriptInput, ScriptObserver, StepBudget};
 use super::{
-    Command, Counters, Handler, Outcome, ReadContext, Scripts, WriteContext, lookup_logged,
+    Answers, Command, Counters, GivenAnswers, Handler, Outcome, ReadContext, ScriptInput,
+    ScriptObserver, Scripts, StepBudget, WriteContext, lookup_logged,
 };
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;

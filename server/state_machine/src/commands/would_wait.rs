@@ -3,10 +3,9 @@
 
 use bailiwick_frame::{Args, Encoder, Protocol};
 
-use super::Change;
-use super::block::is_too_long;
-use super::{Command, CommandError, Group, Handler, ReadContext, block_list, sorted_set, stream};
-use super::{SourceUse, Sources};
+use super::internal::block::is_too_long;
+use super::redis::{block_list, sorted_set, stream};
+use super::{Change, Command, CommandError, Group, Handler, ReadContext, SourceUse, Sources};
 use crate::waiters::{AwaitedType, Awaits};
 
 /// Returns what a request with a valid time-out would wait for; `None` if it would be answered or

@@ -5,9 +5,10 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Page;
 
+use super::internal::limits;
 use super::{
     Command, CommandError, Flag, Outcome, WriteContext, WriteHandler, check_writable, effects,
-    limits, pages,
+    pages,
 };
 
 /// Who runs a writing command.

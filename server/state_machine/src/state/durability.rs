@@ -89,7 +89,7 @@ impl Durability {
             Some(TransactionStep::Decide) => injected_bug::is_on(InjectedBug::DecisionNotSynced),
             Some(TransactionStep::Release) => injected_bug::is_on(InjectedBug::ReleaseNotSynced),
             _ => false,
-        } || command.group == Group::Transactions
+        } || (command.group == Group::Transactions || command.runs_script())
             && injected_bug::is_on(InjectedBug::TransactionsNotSynced);
         match () {
             () if command.has(Flag::Ordered) && !is_broken => Self::Ordered,

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ItemReader, State};
-use crate::commands::{Command, Flag, Keys, lookup_logged, sort_patterns};
+use crate::commands::{Command, Flag, Keys, Pages, lookup_logged, sort_patterns};
 
 impl State {
     /// What has expired between the last applied entry and `now_ms`.
@@ -124,9 +124,9 @@ impl<'a> FreshExpiry<'a> {
     ) -> bool {
         let is_seen = |entry: &Entry| {
             self.has_key(entry)
-                || match command.name {
-                    "exists" | "type" | "ttl" | "pttl" => false,
-                    "hget" | "hmget" | "hexists" | "hstrlen" | "httl" | "hpttl" => {
+                || match command.pages {
+                    Pages::Unread if !command.is_write() => false,
+                    _ if command.has(Flag::NamesFields) => {
                         self.has_fields(entry) && self.has_field_among(entry, args)
                     }
                     _ => self.has_fields(entry),
@@ -166,9 +166,7 @@ impl<'a> FreshExpiry<'a> {
 /// Whether the fields of a command's keys may be extended elsewhere afterwards. A part of a
 /// transaction across groups may lend its keys, or have such a command as a step, as may a script.
 fn may_copy_fields(command: &Command) -> bool {
-    command.has(Flag::Internal)
-        || command.runs_script()
-        || matches!(command.name, "rename" | "renamenx" | "copy")
+    command.has(Flag::Internal) || command.runs_script() || command.has(Flag::Copies)
 }
 
 fn has_patterns(command: &Command, args: Args<'_>) -> bool {

@@ -8,8 +8,8 @@ use bailiwick_keyspace::rdb::StreamTail;
 use bailiwick_keyspace::rdb::portable::Recipient;
 use bailiwick_keyspace::{Entry, Sketch, TimeShift, rdb};
 
-use crate::commands::json::{has_same_effect_in_redis, written_value};
-use crate::commands::sketch::is_sketch_command;
+use crate::commands::redis::json::{has_same_effect_in_redis, written_value};
+use crate::commands::redis::sketch::is_sketch_command;
 use crate::commands::{Command, Flag, Group, StringRef, WriteContext, parse};
 
 /// What a Redis replica gets for a command. If the command has failed, it gets the whole values of the

@@ -11,8 +11,8 @@ use bailiwick_keyspace::stream::Group;
 use bailiwick_keyspace::{Stream, StreamId};
 
 use super::rules::{EffectRule, Executed};
-use crate::commands::stream::id;
-use crate::commands::stream::nack::NackRequest;
+use crate::commands::redis::stream::id;
+use crate::commands::redis::stream::nack::NackRequest;
 use crate::commands::{Command, WriteContext, is_option};
 
 /// Maximum number of IDs in one request; servers limit the number of arguments.

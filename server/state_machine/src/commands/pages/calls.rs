@@ -5,11 +5,10 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{ColdValue, Entry, Object, Page, PageNeeds, Unreadable, catch_damage};
 
 use super::{Consumed, HELD_BYTES, PageRequest, SetOperands, looks_at_values, paged_entries};
-use crate::commands::Flag;
 use crate::commands::pop::Pop;
-use crate::commands::set_random::popped_ranks;
+use crate::commands::redis::set_random::popped_ranks;
 use crate::commands::{
-    Command, CommandError, Group, Outcome, ReadContext, ReadHandler, WriteContext,
+    Command, CommandError, Flag, Group, Outcome, ReadContext, ReadHandler, WriteContext,
 };
 
 /// Runs a read whose result is only a reply.

@@ -6,8 +6,8 @@ use bailiwick_keyspace::{PageNeeds, parse_canonical_int};
 
 use super::{PageRequest, Pages};
 use crate::commands::is_option;
-use crate::commands::json::get::paths_of_get;
-use crate::commands::json::path_at;
+use crate::commands::redis::json::get::paths_of_get;
+use crate::commands::redis::json::path_at;
 
 /// Each path has a budget of its own, and a patch must be parsed, so a probe takes only so much.
 const PATHS_MAX: usize = 16;

@@ -8,9 +8,9 @@ use bailiwick_keyspace::list::{End, List};
 
 use super::{AHEAD_BYTES, Consumed, PageRequest, Pages};
 use crate::commands::Group;
-use crate::commands::list::{outermost, resolve, span};
-use crate::commands::list_edit::PositionSearch;
 use crate::commands::parse::integer;
+use crate::commands::redis::list::{outermost, resolve, span};
+use crate::commands::redis::list_edit::PositionSearch;
 
 impl Pages {
     pub(crate) const LIST_TRIM: Self = Self::List(|it| it.trim(it.number(2)?, it.number(3)?));

@@ -134,7 +134,7 @@ impl<'a> PageRequest<'a> {
             return;
         };
         let reads_all = match self.pages {
-            Pages::Sorted => self.key_at == 1 && super::sort::reads_all(self.args),
+            Pages::Sorted => self.key_at == 1 && super::redis::sort::reads_all(self.args),
             pages => matches!(pages, Pages::All),
         };
         match (value.paged(), value) {

@@ -3,9 +3,8 @@
 use bailiwick_frame::Args;
 use bailiwick_keyspace::{Entry, Keyspace, Object, Unreadable, catch_damage};
 
-use crate::commands::Command;
-use crate::commands::Pages;
-use crate::commands::sorted_set::combine::InputSet;
+use crate::commands::redis::sorted_set::combine::InputSet;
+use crate::commands::{Command, Pages};
 
 /// Looking up more members would read more than [`VERIFIED_BYTES`](super::VERIFIED_BYTES).
 const LOOKUPS_MAX: usize = 4096;

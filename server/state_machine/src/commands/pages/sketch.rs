@@ -5,8 +5,8 @@ use bailiwick_keyspace::{PageNeeds, Paged, Sketch};
 
 use super::{PageRequest, Pages};
 use crate::commands::is_option;
-use crate::commands::sketch::chunks::need_chunk;
-use crate::commands::sketch::work::can_look_up;
+use crate::commands::redis::sketch::chunks::need_chunk;
+use crate::commands::redis::sketch::work::can_look_up;
 
 impl Pages {
     pub(crate) const ITEMS: Self =

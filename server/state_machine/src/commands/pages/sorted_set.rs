@@ -13,11 +13,11 @@ use super::hash::TableProbe;
 use super::{AHEAD_BYTES, Consumed, PageRequest, Pages};
 use crate::commands::Group;
 use crate::commands::double::double;
-use crate::commands::geo::place::parse_geoadd;
 use crate::commands::random::SampleSize;
+use crate::commands::redis::geo::place::parse_geoadd;
+use crate::commands::redis::sorted_set::add::ZaddOptions;
+use crate::commands::redis::sorted_set::range_query::{By, RangeBounds, RangeQuery, RangeSyntax};
 use crate::commands::scan::Walk;
-use crate::commands::sorted_set::add::ZaddOptions;
-use crate::commands::sorted_set::range_query::{By, RangeBounds, RangeQuery, RangeSyntax};
 
 impl Pages {
     pub(crate) const SCORES: Self = Self::SortedSet(|it| it.scores(usize::MAX));

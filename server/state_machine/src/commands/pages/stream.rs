@@ -8,11 +8,11 @@ use bailiwick_keyspace::stream::{EntryRange, Group, Kept, ProducerRecord, Refere
 use bailiwick_keyspace::{PageNeeds, Stream, StreamId};
 
 use super::{AHEAD_BYTES, Consumed, PageRequest, Pages};
-use crate::commands::stream::nack::NackRequest;
-use crate::commands::stream::pending::PendingQuery;
-use crate::commands::stream::read::ReadRequest;
-use crate::commands::stream::reply::at_most;
-use crate::commands::stream::{add, claim, delete, id, info, range};
+use crate::commands::redis::stream::nack::NackRequest;
+use crate::commands::redis::stream::pending::PendingQuery;
+use crate::commands::redis::stream::read::ReadRequest;
+use crate::commands::redis::stream::reply::at_most;
+use crate::commands::redis::stream::{add, claim, delete, id, info, range};
 
 /// The most entries that are loaded for the option CLAIM. Perhaps none of them is idle yet.
 const CLAIMED_MAX: usize = 128;

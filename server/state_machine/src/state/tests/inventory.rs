@@ -24,13 +24,16 @@ const DECODERS: [&str; 5] = [
 
 /// Their callers, with the transfers that these implement.
 const RECEIVERS: &[(&str, &[KeyTransfer])] = &[
-    ("commands/authority.rs", &[Move, ChildMove]),
-    ("commands/cross_group/mod.rs", &[Verdict]),
-    ("commands/cross_group/rehearsal/asking.rs", &[Loan]),
-    ("commands/cross_group/rehearsal/view.rs", &[Verdict]),
-    ("commands/cross_group/scratch.rs", &[Loan]),
-    ("commands/open.rs", &[Open]),
-    ("commands/staging.rs", &[Restore]),
+    ("commands/internal/authority.rs", &[Move, ChildMove]),
+    ("commands/internal/cross_group/mod.rs", &[Verdict]),
+    ("commands/internal/cross_group/rehearsal/asking.rs", &[Loan]),
+    (
+        "commands/internal/cross_group/rehearsal/view.rs",
+        &[Verdict],
+    ),
+    ("commands/internal/cross_group/scratch.rs", &[Loan]),
+    ("commands/internal/open.rs", &[Open]),
+    ("commands/redis/staging.rs", &[Restore]),
     ("record/import.rs", &[Move, ChildMove, ReadReplica, Open]),
     ("state/checkpoint.rs", &[Checkpoint]),
     ("state/readers/copy.rs", &[ReadReplica]),

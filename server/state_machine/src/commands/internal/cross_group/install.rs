@@ -1,0 +1,180 @@
+//! Brings the writes of a committed transaction into the keyspace, with their events and effects.
+
+use std::borrow::Cow;
+
+use bailiwick_authority::authority::Place;
+use bailiwick_authority::transactions::{DatabaseChange, KeyWrite, PreparedEffects, WriteSet};
+use bailiwick_ids::Feature;
+use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
+use bailiwick_keyspace::{Entry, Expiry, LOOK_AHEAD, NewValue};
+
+use crate::author::Author;
+use crate::commands::internal::feeds;
+use crate::commands::key_change::{ChangeKind, KeyChange};
+use crate::commands::redis::flush;
+use crate::commands::{WriteContext, effects, expired};
+
+/// The changes that steps can make, by their numbers in a write set.
+const KINDS: [ChangeKind; 11] = [
+    ChangeKind::Changed {
+        is_new: false,
+        expires: false,
+    },
+    ChangeKind::Changed {
+        is_new: false,
+        expires: true,
+    },
+    ChangeKind::Changed {
+        is_new: true,
+        expires: false,
+    },
+    ChangeKind::Changed {
+        is_new: true,
+        expires: true,
+    },
+    ChangeKind::Left,
+    ChangeKind::Removed,
+    ChangeKind::ExpirySet,
+    ChangeKind::Persisted,
+    ChangeKind::Expired,
+    ChangeKind::Missed,
+    ChangeKind::Announced,
+];
+
+/// Appends an event to those of a write set.
+pub(super) fn put_event(change: &KeyChange, out: &mut Vec<u8>) {
+    let Some(kind) = KINDS.iter().position(|it| *it == change.what) else {
+        return;
+    };
+    let event = change.event.as_ref();
+    put_varint(out, kind as u64);
+    put_varint(out, change.database as u64);
+    put_bytes(out, &change.key);
+    put_varint(out, event.map_or(0, |it| u64::from(it.0) + 1));
+    put_bytes(out, event.map_or("", |it| &it.1).as_bytes());
+}
+
+fn take_event(reader: &mut Reader<'_>) -> Option<KeyChange> {
+    let what = *KINDS.get(reader.length().ok()?)?;
+    let (database, key) = (reader.length().ok()?, reader.string().ok()?.into());
+    let class = reader.varint().ok()?.checked_sub(1);
+    let name = String::from_utf8_lossy(reader.string().ok()?).into_owned();
+    Some(KeyChange {
+        database,
+        key,
+        what,
+        event: class
+            .and_then(|it| it.try_into().ok())
+            .zip(Some(Cow::Owned(name))),
+        author: Author::default(),
+    })
+}
+
+/// Skips an event, and returns its database.
+fn skip_event(reader: &mut Reader<'_>) -> Option<usize> {
+    let (_kind, database) = (reader.varint().ok()?, reader.length().ok()?);
+    let (_key, _class, _name) = (
+        reader.string().ok()?,
+        reader.varint().ok()?,
+        reader.string().ok()?,
+    );
+    Some(database)
+}
+
+/// Applies a write set.
+pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
+    let selected = ctx.database;
+    ctx.keyspace.raise_fence(set.fence);
+    for change in &set.databases {
+        flush::apply(ctx, change.clone());
+        if let DatabaseChange::Swap(first, second) = *change {
+            effects::swapped(ctx, first, second);
+        }
+    }
+    let repeated = set.effects.as_deref().filter(|it| {
+        ctx.now_ms <= it.valid_until_ms
+            && it.clock_offset == ctx.keyspace.clock_offset
+            && set.writes.iter().all(|write| is_served(ctx, write))
+    });
+    if let Some(prepared) = repeated {
+        ctx.counters.effects.repeat(prepared);
+    }
+    for writes in set.writes.chunks(LOOK_AHEAD) {
+        ctx.keyspace
+            .prefetch(writes.iter().map(|it| (it.database, &*it.key)));
+        for write in writes {
+            if is_served(ctx, write) {
+                ctx.database = write.database;
+                write_key(ctx, write, repeated);
+            }
+        }
+    }
+    ctx.database = selected;
+    if ctx.counters.key_changes.is_on() {
+        let reader = &mut Reader::new(&set.events);
+        let events = std::iter::from_fn(|| take_event(reader));
+        events.for_each(|event| ctx.counters.key_changes.repeat(event));
+    }
+}
+
+/// The highest database that a write set changes, or has an event for.
+pub(super) fn highest_database(set: &WriteSet) -> Option<usize> {
+    let reader = &mut Reader::new(&set.events);
+    let of_events = std::iter::from_fn(|| skip_event(reader));
+    let whole = set.databases.iter().filter_map(|change| match *change {
+        DatabaseChange::Clear(database) => Some(database),
+        DatabaseChange::Swap(first, second) => Some(first.max(second)),
+        DatabaseChange::ClearAll | DatabaseChange::Stage(_) => None,
+    });
+    let of_keys = set.writes.iter().map(|it| it.database);
+    of_keys.chain(whole).chain(of_events).max()
+}
+
+/// Locked keys stay, unless their prefix was reclaimed from this group.
+fn is_served(ctx: &WriteContext<'_>, write: &KeyWrite) -> bool {
+    ctx.authority.place(&write.key) == Place::Here
+}
+
+/// `repeated` is what Redis replicas have got of the write set already.
+fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite, repeated: Option<&PreparedEffects>) {
+    let (database, key) = (write.database, &*write.key);
+    if let Some(entry) = ctx.keyspace.remove_if_expired(database, key, ctx.now_ms) {
+        expired::note_key(ctx.counters, database, &entry, ctx.now_ms);
+    }
+    let present = ctx.keyspace.entry(database, key).map(Entry::stamp);
+    let caught_up = write.entry.as_ref().and_then(|it| feeds::catch_up(ctx, it));
+    match (caught_up.as_ref().or(write.entry.as_ref()), present) {
+        (Some(entry), Some(stamp)) if entry.version() == 0 => {
+            let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
+            // A write without effect, such as SADD of a member, also ends here.
+            let encoding = |it: &Entry| it.value().encoding();
+            if entry.type_name() == "stream"
+                || ctx.keyspace.entry(database, key).map(encoding) != Some(encoding(entry))
+            {
+                ctx.note_unwatched_edit(key);
+            }
+            let value = NewValue::Same(entry);
+            let is_there = ctx.keyspace.restore(database, key, value, expiry, stamp);
+            assert!(is_there, "the key was just found");
+        }
+        // It has expired since, and was not written.
+        (Some(entry), None) if entry.version() == 0 => return,
+        (Some(entry), _) => {
+            // An encoded write set has no access clocks, so the key keeps the one that it has here.
+            let access = match (entry.access(), present) {
+                (0, Some(stamp)) => stamp.access,
+                (access, _) => ctx.keyspace.clock_for(key, ctx.clock).adopted(access),
+            };
+            ctx.keyspace.put(database, key, entry, access);
+        }
+        (None, None) if ctx.level.has(Feature::TRANSACTION_CALLS) => {
+            ctx.keyspace.note_transient(database, key)
+        }
+        (None, _) => drop(ctx.keyspace.remove(database, key)),
+    }
+    ctx.note_changes(1);
+    match caught_up.is_some() || repeated.is_none_or(|it| it.sent_as_values.contains(key)) {
+        true => effects::replaced(ctx, key),
+        false => ctx.counters.effects.account_for(1),
+    }
+}

@@ -1,0 +1,199 @@
+//! [`JointSteps`]: central steps that run once for a joint commit, while their shards wait.
+//!
+//! The steps run outside the log, on copies of the keys that they use. Each shard then logs the calls
+//! that write its keys (`_CALLS`), and no script is part of an entry.
+//!
+//! *Invariants:*
+//!
+//! * A run changes no shard, so it may be given up at any point.
+//! * A shard that applies its calls next, at the time of the run, gives the same replies.
+
+mod logged_calls;
+mod source;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use bailiwick_authority::transactions::{Key, PartCalls};
+use bailiwick_frame::{Encoder, Protocol, RequestBuf};
+use bailiwick_keyspace::AccessClock;
+
+pub(super) use logged_calls::apply_calls;
+pub(crate) use logged_calls::visit_logged_calls;
+
+use super::part::PartStep;
+use super::sandbox::Sandbox;
+use super::{CallRouter, GroupView, KeyScope};
+use crate::commands::redis::script::GivenAnswers;
+use crate::commands::reply_end::replace_reply;
+use crate::commands::{
+    Answers, CommandError, CommandRef, Counters, Keys, QUICK_STEPS, ScriptInput, Scripts,
+    StepBudget, WriteCaller, WriteContext,
+};
+use crate::waiters::Waiters;
+use source::ShardSource;
+
+/// Maximum size of the replies to all steps.
+const MAX_REPLY_BYTES: usize = 8 << 20;
+/// Step budget of all scripts together.
+const MAX_SCRIPT_STEPS: u64 = 16 * QUICK_STEPS;
+
+/// The commands of some requests, in their serial order.
+pub struct JointSteps {
+    pub protocol: Protocol,
+    /// The arguments of each step.
+    pub requests: RequestBuf,
+    pub steps: Vec<JointStep>,
+}
+
+/// A command, or one of a transaction.
+pub struct JointStep {
+    pub command: CommandRef,
+    pub database: usize,
+    /// True if its pipeline has a later item, before which the waiters of its keys would be served.
+    pub has_successor: bool,
+    /// What its node tells scripts.
+    pub answers: Option<Arc<Answers>>,
+}
+
+/// A shard between its vote and its entry.
+pub struct WaitingShard<'a> {
+    /// At the time of that entry.
+    pub view: GroupView<'a>,
+    pub waiters: &'a Waiters,
+    pub clock: AccessClock,
+}
+
+/// What a run has come to.
+#[derive(Default)]
+pub struct JointResult {
+    replies: Vec<u8>,
+    /// The end of each step's reply.
+    ends: Vec<usize>,
+    /// One for each shard, in their order.
+    pub shares: Vec<ShardCalls>,
+}
+
+/// What one shard has to log.
+pub struct ShardCalls {
+    /// The command `_CALLS`.
+    pub request: RequestBuf,
+    /// The keys of its calls, sorted.
+    pub keys: Vec<Key>,
+    /// What that command is going to reply.
+    pub digest: i64,
+}
+
+impl JointResult {
+    /// The reply to each step.
+    pub fn replies(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = std::iter::once(&0).chain(&self.ends);
+        (starts.zip(&self.ends)).map(|(start, end)| &self.replies[*start..*end])
+    }
+}
+
+impl JointSteps {
+    /// Runs the steps. Scripts have the clock of the first shard, and leave their messages and statistics
+    /// in `counters`. `None` if the steps need a two-phase commit; `counters` must be dropped then.
+    #[must_use]
+    pub fn run(
+        &self,
+        shards: &[WaitingShard<'_>],
+        script: &ScriptInput<'_>,
+        counters: &Counters,
+    ) -> Option<JointResult> {
+        let first = shards.first()?;
+        let mut sandbox = Sandbox::new(first.view.keyspace.empty_like());
+        sandbox.scripts = self.scripts(shards)?;
+        let told_us = first.view.scripts.told_us();
+        sandbox.scripts.untell_time(told_us);
+        let source = ShardSource::new(shards, counters);
+        let seeded = PartCalls {
+            seed: Some(first.clock.random()),
+            ..PartCalls::default()
+        };
+        let router = CallRouter::new(&source, &seeded);
+        let (budget, scope) = (StepBudget::new(QUICK_STEPS), KeyScope::open());
+        let script = ScriptInput {
+            scope: Some(&scope),
+            calls: Some(&router),
+            is_step: true,
+            ..script.within(&budget)
+        };
+        let ctx = &mut WriteContext {
+            counters,
+            ..sandbox.context(first.view.now_ms, None, &script)
+        };
+        let (mut replies, mut ends, mut spent_steps) = (Vec::new(), Vec::new(), 0);
+        let out = &mut Encoder::limited(&mut replies, self.protocol, &MAX_REPLY_BYTES);
+        for (index, step) in self.steps.iter().enumerate() {
+            source.has_successor.set(step.has_successor);
+            self.run_step(ctx, &router, index, out)?;
+            spent_steps += budget.spent_steps() * u64::from(step.command.runs_script());
+            if source.has_failed() || router.is_stopped() || spent_steps > MAX_SCRIPT_STEPS {
+                return None;
+            }
+            ends.push(out.position());
+        }
+        let told_us = Some(ctx.scripts.told_us()).filter(|it| *it != told_us);
+        Some(JointResult {
+            replies,
+            ends,
+            shares: source.take_shares(told_us),
+        })
+    }
+
+    /// Copies the scripts of the steps. No shard notes their use, so none may be about to evict them.
+    fn scripts(&self, shards: &[WaitingShard<'_>]) -> Option<Scripts> {
+        let mut scripts = Scripts::default();
+        let is_held = (shards.iter()).any(|it| it.view.authority.transactions.are_functions_held());
+        for (index, step) in self.steps.iter().enumerate() {
+            let args = self.requests.get(index);
+            let copy =
+                |it: &WaitingShard<'_>| scripts.copy_fresh(it.view.scripts, &step.command, args);
+            // A command without keys, such as FUNCTION LIST, needs more of a shard than a sandbox has.
+            if step.command.keys == Keys::None
+                || is_held && step.command.calls_function(args)
+                || step.command.runs_script() && !shards.iter().any(copy)
+            {
+                return None;
+            }
+        }
+        Some(scripts)
+    }
+
+    /// Writes the reply to a step, which may be an error. `None` if there is no valid one.
+    fn run_step(
+        &self,
+        ctx: &mut WriteContext<'_>,
+        router: &CallRouter<'_>,
+        index: usize,
+        out: &mut Encoder<'_>,
+    ) -> Option<()> {
+        let (own, start) = (&self.steps[index], out.position());
+        let step = PartStep {
+            command: own.command,
+            database: Some(own.database).filter(|it| *it < ctx.keyspace.databases())?,
+            args: self.requests.get(index),
+            marks: 0,
+        };
+        let script = ScriptInput {
+            answers: own.answers.as_deref().map(|answers| GivenAnswers {
+                answers,
+                may_ask: false,
+            }),
+            ..*ctx.script
+        };
+        let outcome = ctx.with_script(&script, |ctx| {
+            router.run_step(ctx, WriteCaller::CrossGroup, index, &step, out)
+        });
+        match outcome {
+            _ if out.is_cut() => return None,
+            Err(CommandError::StepBudget | CommandError::NotServed(_)) => return None,
+            Err(error) => replace_reply(out, start, &error),
+            Ok(()) => {}
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,213 @@
+//! [`ShardSource`]: answers the calls of joint steps from copies of the shards' keys.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+
+use bailiwick_authority::policy::Policy;
+use bailiwick_authority::transactions::{CallReply, Key, KeyCall};
+use bailiwick_frame::ReplyRef;
+use bailiwick_ids::GroupId;
+use bailiwick_keyspace::{Entry, Keyspace, NewValue};
+
+use super::logged_calls::CallLog;
+use super::{ShardCalls, WaitingShard};
+use crate::commands::internal::cross_group::calls::{CallSource, KeyPlace, Stop, parse_call};
+use crate::commands::internal::cross_group::sandbox::Sandbox;
+use crate::commands::internal::cross_group::scratch::{add_copy, merge_access};
+use crate::commands::redis::script::CALL_REPLY_TOO_LONG;
+use crate::commands::{CommandError, Counters};
+
+/// Maximum size of the calls that the shards log for one run.
+const MAX_LOGGED_BYTES: usize = 8 << 20;
+
+pub(super) struct ShardSource<'a> {
+    shards: &'a [WaitingShard<'a>],
+    /// Gets the hits and misses of the calls that no shard repeats.
+    counters: &'a Counters,
+    /// See [`JointStep::has_successor`](super::JointStep::has_successor).
+    pub(super) has_successor: Cell<bool>,
+    has_undone_script: Cell<bool>,
+    copies: RefCell<ShardCopies>,
+}
+
+/// What the calls so far have used and done.
+struct ShardCopies {
+    keys: HashMap<Key, CopiedKey>,
+    /// For each shard; created with its first key.
+    sandboxes: Vec<Option<Box<Sandbox>>>,
+    logs: Vec<CallLog>,
+    logged_bytes: usize,
+}
+
+struct CopiedKey {
+    shard: usize,
+    /// True if a logged call names it.
+    is_logged: bool,
+}
+
+impl WaitingShard<'_> {
+    fn group(&self) -> GroupId {
+        self.view.authority.group()
+    }
+
+    /// Whether the key is here, is not locked, and has no rule that a copy would miss.
+    fn offers(&self, key: &[u8]) -> bool {
+        let (authority, policies) = (self.view.authority, self.view.authority.policies());
+        let has_rule = || {
+            policies.effective(key) != Policy::default()
+                || policies.concerns_feed(key)
+                || policies.memory_limits().covers(key)
+        };
+        authority.not_served(key).is_none()
+            && authority.homeless(key).is_none()
+            && (policies.is_empty() || !has_rule())
+    }
+
+    /// The living entries of a key, with their databases.
+    fn entries(&self, key: &[u8]) -> impl Iterator<Item = (usize, &Entry)> {
+        let (keyspace, now_ms) = (self.view.keyspace, self.view.now_ms);
+        let databases = (0..keyspace.databases()).filter(|it| keyspace.len_of(*it) > 0);
+        databases.filter_map(move |it| Some((it, keyspace.get(it, key, now_ms)?)))
+    }
+}
+
+impl<'a> ShardSource<'a> {
+    pub(super) fn new(shards: &'a [WaitingShard<'a>], counters: &'a Counters) -> Self {
+        let copies = ShardCopies {
+            keys: HashMap::new(),
+            sandboxes: shards.iter().map(|_| None).collect(),
+            logs: shards.iter().map(|_| CallLog::default()).collect(),
+            logged_bytes: 0,
+        };
+        Self {
+            shards,
+            counters,
+            has_successor: Cell::new(false),
+            has_undone_script: Cell::new(false),
+            copies: RefCell::new(copies),
+        }
+    }
+
+    /// Whether the copies have writes that do not count.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_undone_script.get()
+    }
+
+    /// Ends a run that counts. The first shard is to remember the time that its scripts have read.
+    pub(super) fn take_shares(&self, mut told_us: Option<i64>) -> Vec<ShardCalls> {
+        let copies = &mut *self.copies.borrow_mut();
+        let mut logged_keys = vec![Vec::new(); self.shards.len()];
+        for (key, CopiedKey { shard, is_logged }) in copies.keys.drain() {
+            if is_logged {
+                logged_keys[shard].push(key);
+            } else if let Some(sandbox) = &copies.sandboxes[shard] {
+                let shard = &self.shards[shard];
+                for found in shard.entries(&key) {
+                    merge_access(&sandbox.keyspace, shard.view.keyspace, &shard.clock, found);
+                }
+            }
+        }
+        let logs = copies.logs.drain(..).zip(logged_keys);
+        logs.map(|(log, keys)| log.finish(keys, told_us.take()))
+            .collect()
+    }
+
+    /// Copies a key at its first use, and returns the index of its shard.
+    fn copy(&self, key: &[u8]) -> Result<usize, Stop> {
+        let copies = &mut *self.copies.borrow_mut();
+        if let Some(known) = copies.keys.get(key) {
+            return Ok(known.shard);
+        }
+        let at = self.shards.iter().position(|it| it.offers(key));
+        let (at, is_logged) = (at.ok_or(Stop)?, false);
+        let shard = &self.shards[at];
+        let sandbox = copies.sandboxes[at].get_or_insert_with(|| {
+            let mut sandbox = Box::new(Sandbox::new(shard.view.keyspace.empty_like()));
+            sandbox.clock = shard.clock.clone();
+            sandbox
+        });
+        for (database, entry) in shard.entries(key) {
+            if entry.cold_value().is_some() || entry.is_paged() {
+                return Err(Stop);
+            }
+            let value = NewValue::Same(entry);
+            add_copy(
+                &mut sandbox.keyspace,
+                (database, entry),
+                value,
+                entry.access(),
+            );
+        }
+        let copied = CopiedKey {
+            shard: at,
+            is_logged,
+        };
+        copies.keys.insert(key.into(), copied);
+        Ok(at)
+    }
+}
+
+impl CallSource for ShardSource<'_> {
+    fn place(&self, key: &[u8], _: &mut Keyspace) -> Result<KeyPlace, Stop> {
+        Ok(KeyPlace::Called(self.shards[self.copy(key)?].group()))
+    }
+
+    fn call(&self, group: GroupId, call: KeyCall) -> Result<CallReply, Stop> {
+        let at = self.shards.iter().position(|it| it.group() == group);
+        let (at, copies) = (at.ok_or(Stop)?, &mut *self.copies.borrow_mut());
+        let (shard, sandbox) = (&self.shards[at], copies.sandboxes[at].as_mut().ok_or(Stop)?);
+        let (command, request) = parse_call(&call).map_err(|_| Stop)?;
+        let args = request.get(0);
+        let keys = || command.keys.indexes(args).map(|at| args.arg(at));
+        let wakes_waiter = || command.is_write() && keys().any(|it| shard.waiters.is_awaited(it));
+        if call.database >= sandbox.keyspace.databases()
+            || self.has_successor.get() && wakes_waiter()
+        {
+            return Err(Stop);
+        }
+        let answer = sandbox.run(&call, (&command, args), shard.view.now_ms);
+        // A sandbox has a lower limit for replies than a shard.
+        let answer = answer.ok().filter(|it| !is_too_long(it)).ok_or(Stop)?;
+        let (hits, misses) = (sandbox.counters.hits.take(), sandbox.counters.misses.take());
+        // A miss has a keyspace event.
+        if !command.is_write() && (misses == 0 || !self.counters.key_changes.is_on()) {
+            Counters::add(&self.counters.hits, hits);
+            Counters::add(&self.counters.misses, misses);
+            return Ok(answer);
+        }
+        for key in keys() {
+            copies.keys.get_mut(key).ok_or(Stop)?.is_logged = true;
+        }
+        copies.logged_bytes += request.bytes_len();
+        if copies.logged_bytes > MAX_LOGGED_BYTES {
+            return Err(Stop);
+        }
+        copies.logs[at].add(call, &answer);
+        Ok(answer)
+    }
+
+    fn needs_values(&self, _: &[&[u8]]) -> Stop {
+        Stop
+    }
+
+    fn listing(&self, _: usize, _: &[u8]) -> Result<(Vec<GroupId>, u64), Stop> {
+        Err(Stop)
+    }
+
+    fn mark(&self) -> usize {
+        0
+    }
+
+    fn rewind(&self, _: usize) {
+        self.has_undone_script.set(true);
+    }
+
+    fn undone(&self, _: usize, _: &CommandError) {
+        self.has_undone_script.set(true);
+    }
+}
+
+fn is_too_long(answer: &CallReply) -> bool {
+    ReplyRef::error(&answer.reply)
+        .is_some_and(|it| it == CALL_REPLY_TOO_LONG.to_string().as_bytes())
+}

@@ -1,0 +1,592 @@
+//! [`Scratch`]: a keyspace of one transaction's keys, in which its steps run.
+//!
+//! Large values share their pieces with the group's keyspace, so a step copies what it changes, as it
+//! does during a checkpoint.
+
+use std::cell::{Cell, LazyCell, RefCell};
+use std::collections::BTreeSet;
+
+use bailiwick_authority::authority::Authority;
+use bailiwick_authority::transactions::{
+    BatchMarks, CallReply, DatabaseChange, KeyWrite, PreparedEffects, TimePin, WriteSet,
+};
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::{Feature, GroupId, Level};
+use bailiwick_keyspace::{
+    AccessClock, Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Object, Stamp, TimeShift,
+};
+
+use super::calls::{run_calls, with_pin};
+use super::install::put_event;
+use super::key_hashing::{MapByKey, SetOfKeys};
+use super::lent_replies::LentReplies;
+use super::levels::TOO_NEW;
+use super::part::{ParsedPart, PartStep, usable_databases};
+use super::router::CallRouter;
+use super::scope::Deviation;
+use super::whole_group::{WholeGroup, take_written, track_written};
+use super::{KeyScope, add_databases, is_listing, needs_whole_groups};
+use crate::commands::effects::EffectsBasis;
+use crate::commands::internal::authority::MALFORMED;
+use crate::commands::internal::limits;
+use crate::commands::key_change::KeyChange;
+use crate::commands::redis::script::TOO_LONG_FOR_BATCH;
+use crate::commands::reply_end::replace_reply;
+use crate::commands::{
+    CommandError, Handler, Keys, Outcome, ReadContext, ScriptInput, WriteCaller, WriteContext,
+    events, pages,
+};
+
+const TOO_MANY: CommandError =
+    CommandError::text("ERR the transaction changes too many keys; nothing was done");
+
+pub(super) struct Scratch<'a> {
+    keyspace: Keyspace,
+    /// The keys that were taken from the group's keyspace.
+    own: Vec<&'a [u8]>,
+    /// `None` if no key can be missing.
+    scope: Option<KeyScope<'a>>,
+    events: Vec<KeyChange>,
+    effects: Option<Box<PreparedEffects>>,
+    whole_group: Option<WholeGroup<'a>>,
+    /// The index of each loan whose times were shifted, and the shift.
+    shifts: Vec<(usize, TimeShift)>,
+    /// The entries that were lent.
+    borrowed: Vec<Vec<KeyWrite>>,
+    /// The replies of this group's calls after a run; `None` if they are too long.
+    pub(super) replies: Option<Vec<CallReply>>,
+    /// True if a run has failed at a damaged value or page. Nothing else that it has found counts.
+    pub(super) has_met_damage: bool,
+}
+
+impl<'a> Scratch<'a> {
+    /// Like [`Scratch::new`] within a log entry, which may fail if a value is damaged.
+    pub(super) fn for_write(
+        part: &'a ParsedPart<'a>,
+        own: Args<'a>,
+        ctx: &ReadContext<'_>,
+    ) -> Result<Self, CommandError> {
+        ctx.counters.damage.check(|| {
+            let overwritten = part.overwritten_keys();
+            let keys = own.iter().filter(|key| !overwritten.contains(key));
+            (part.entries(keys, ctx.keyspace, ctx.now_ms)).try_for_each(|(_, entry)| entry.load())
+        })?;
+        Self::new(part, own, ctx)
+    }
+
+    /// Takes these keys of the group's keyspace, and those that other groups have lent.
+    pub(super) fn new(
+        part: &'a ParsedPart<'a>,
+        own: Args<'a>,
+        ctx: &ReadContext<'_>,
+    ) -> Result<Self, CommandError> {
+        let (from, loans) = (ctx.keyspace, &part.head.loans);
+        // Rehearsed steps never run in place.
+        let marks = part.head.batch.filter(|_| part.rehearsed().is_none());
+        let marks = marks.unwrap_or_default().keys;
+        let is_copied = |at: &usize| marks.get(*at).is_none_or(|it| it & BatchMarks::COPIED != 0);
+        let copied = Vec::from_iter((0..own.len()).filter(is_copied).map(|at| own.arg(at)));
+        let at_hand = || copied.iter().copied().chain(part.borrowed());
+        let mut scratch = Self {
+            keyspace: from.empty_like(),
+            own: Vec::new(),
+            scope: (!part.is_self_contained_batch()).then(|| KeyScope::new(at_hand())),
+            events: Vec::new(),
+            effects: None,
+            whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
+            shifts: Vec::new(),
+            borrowed: Vec::new(),
+            replies: None,
+            has_met_damage: false,
+        };
+        if let Some(scope) = &mut scratch.scope {
+            // A transaction that locks whole groups without a rehearsal flushes or swaps.
+            scope.may_list = part.head.calls.is_some() && part.head.whole_group.is_none();
+            scope.may_rehearse = part.head.calls.is_some() && part.runs_script();
+            for (at, loan) in loans.iter().enumerate() {
+                scope
+                    .called
+                    .extend(part.called_in(at).iter().map(|key| (&**key, loan.group)));
+            }
+        }
+        scratch.keyspace.raise_databases(part.database_count);
+        scratch.keyspace.ledger.copy_marks(&from.ledger);
+        scratch.keyspace.ledger.copy_clocks(&from.ledger, at_hand());
+        let overwritten = LazyCell::new(|| part.overwritten_keys());
+        for keys in copied.chunks(LOOK_AHEAD) {
+            from.prefetch(keys.iter().map(|key| (part.databases.start, *key)));
+            for (database, entry) in part.entries(keys.iter().copied(), from, ctx.now_ms) {
+                let value = match entry.cold_value() {
+                    Some(cold) if overwritten.contains(entry.key()) => {
+                        NewValue::Object(Object::Cold(cold.clone()))
+                    }
+                    _ => NewValue::Same(entry),
+                };
+                add_copy(
+                    &mut scratch.keyspace,
+                    (database, entry),
+                    value,
+                    entry.access(),
+                );
+            }
+        }
+        scratch.own = copied;
+        for (at, loan) in loans.iter().enumerate() {
+            if loan.keys.is_empty() && part.called_in(at).is_empty() {
+                continue;
+            }
+            let values =
+                WriteSet::decode(loan.values, from.seed(), usable_databases(from, ctx.level));
+            let mut values = values.ok_or(MALFORMED)?;
+            let shift = part.shift_of(loan, ctx).ok_or(MALFORMED)?;
+            if shift != TimeShift::ZERO {
+                shift_times(&mut values, shift);
+                scratch.shifts.push((at, shift));
+            }
+            add_databases(&mut scratch.keyspace, &values, ctx.level);
+            scratch.keyspace.raise_fence(values.fence);
+            for (prefix, mark) in &values.full {
+                scratch.keyspace.ledger.mark(prefix, Some(*mark));
+            }
+            for write in &values.writes {
+                let access = from.clock_for(&write.key, ctx.clock).fresh();
+                match &write.entry {
+                    Some(entry) => {
+                        let value = NewValue::Same(entry);
+                        add_copy(
+                            &mut scratch.keyspace,
+                            (write.database, entry),
+                            value,
+                            access,
+                        );
+                    }
+                    // See `levels::mark_loan`.
+                    None if ctx.level.lacks(Feature::TRANSACTION_CALLS) => return Err(TOO_NEW),
+                    None => {}
+                }
+            }
+            scratch.borrowed.push(values.writes);
+        }
+        track_written(&mut scratch.keyspace, ctx.level);
+        Ok(scratch)
+    }
+
+    /// Runs steps that only read.
+    pub(super) fn read(
+        &self,
+        part: &ParsedPart<'_>,
+        ctx: &ReadContext<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let script = ScriptInput {
+            scope: self.scope.as_ref(),
+            ..*ctx.script
+        };
+        let inner = ReadContext {
+            keyspace: &self.keyspace,
+            script: &script,
+            ..*ctx
+        };
+        let outcome = part.answer_steps(out, |step, out| match step.marks & BatchMarks::IN_PLACE {
+            0 => read_step(&inner, step, out),
+            _ => read_step(ctx, step, out),
+        });
+        self.count_accesses(part, ctx);
+        outcome
+    }
+
+    /// Counts the accesses of the steps in the group's keyspace, where eviction looks at them.
+    fn count_accesses(&self, part: &ParsedPart<'_>, ctx: &ReadContext<'_>) {
+        for found in part.entries(self.own.iter().copied(), ctx.keyspace, ctx.now_ms) {
+            merge_access(&self.keyspace, ctx.keyspace, ctx.clock, found);
+        }
+    }
+
+    /// `None` if no Redis replica is going to get the commands of the steps.
+    fn effects_basis(&self, part: &ParsedPart<'_>, ctx: &WriteContext<'_>) -> Option<EffectsBasis> {
+        // Rehearsed steps lock whole groups only to list their keys.
+        let may_change_databases = self.whole_group.is_some() && part.rehearsed().is_none();
+        if !ctx.counters.effects.is_on() || may_change_databases {
+            return None;
+        }
+        let (own, policies) = (self.own.iter().copied(), ctx.authority.policies());
+        // A feed writes its stream even while that is locked.
+        let streams = own.clone().filter(|key| policies.is_like_feed_stream(key));
+        let mut basis = EffectsBasis {
+            sent_as_values: part.borrowed().map(Box::from).collect(),
+            expired: Vec::new(),
+            valid_until_ms: i64::MAX,
+            clock_offset: ctx.keyspace.clock_offset,
+        };
+        basis.sent_as_values.extend(streams.map(Box::<[u8]>::from));
+        for (database, entry) in part.entries(own, ctx.keyspace, i64::MIN) {
+            if self.keyspace.entry(database, entry.key()).is_none() {
+                basis.expired.push((database, entry.key().into()));
+                continue;
+            }
+            for at_ms in entry
+                .expires_at_ms()
+                .into_iter()
+                .chain(entry.next_field_expiry_ms())
+            {
+                basis.valid_until_ms = basis.valid_until_ms.min(at_ms.max(ctx.now_ms));
+            }
+        }
+        Some(basis)
+    }
+
+    /// Runs the steps, and then this group's calls. Nobody learns of their changes. If one meets
+    /// damage, they fail together.
+    pub(super) fn run(
+        &mut self,
+        part: &ParsedPart<'_>,
+        ctx: &mut WriteContext<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        for step in &part.steps {
+            limits::check_room(&self.keyspace, ctx.authority, &step.command, step.args)?;
+        }
+        let (damage, growth_left) = (&ctx.counters.damage, *ctx.growth_left);
+        let earlier_writes = damage.writes.get();
+        let check_damage = || damage.failure_after(earlier_writes).map_or(Ok(()), Err);
+        let outcome = self.run_until_damage(part, ctx, &check_damage, out);
+        check_damage().inspect_err(|_| {
+            (self.has_met_damage, *ctx.growth_left) = (true, growth_left);
+        })?;
+        outcome
+    }
+
+    fn run_until_damage(
+        &mut self,
+        part: &ParsedPart<'_>,
+        ctx: &mut WriteContext<'_>,
+        check_damage: &dyn Fn() -> Outcome,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let (group, now_ms, index) = (&*ctx.keyspace, ctx.now_ms, Cell::new(0));
+        let rehearsed = part.rehearsed();
+        let lent = rehearsed
+            .zip(self.scope.as_ref())
+            .map(|(calls, scope)| LentReplies {
+                calls,
+                loans: &part.head.loans,
+                scope,
+                group: ctx.authority.group(),
+                keyspace: group,
+                now_ms,
+                step: &index,
+                cursors: vec![Cell::new(0); part.head.loans.len()],
+                made: RefCell::default(),
+            });
+        let router = lent.as_ref().map(|it| CallRouter::new(it, it.calls));
+        let script = ScriptInput {
+            scope: self.scope.as_ref(),
+            calls: router.as_ref(),
+            may_be_killed: false,
+            is_step: true,
+            is_batched: part.head.batch.is_some(),
+            ..*ctx.script
+        };
+        let (counters, changes) = (ctx.counters, ctx.counters.changes.get());
+        let (basis, is_batch) = (self.effects_basis(part, ctx), part.head.batch.is_some());
+        let mut authority = Authority::new(GroupId(0));
+        if is_batch {
+            // Its items claim memory as they would alone.
+            authority.share_policies(ctx.authority);
+            (self.keyspace.ledger.claimed).clone_from(&ctx.keyspace.ledger.claimed);
+        }
+        let inner = &mut WriteContext {
+            keyspace: &mut self.keyspace,
+            authority: &mut authority,
+            upstream: ctx.upstream,
+            scripts: ctx.scripts,
+            users: ctx.users,
+            settings: ctx.settings,
+            nodes: ctx.nodes,
+            waiters: ctx.waiters,
+            growth_left: ctx.growth_left,
+            is_tiered: is_batch && ctx.is_tiered,
+            script: &script,
+            may_wait: false,
+            lacks_memory: ctx.lacks_memory || part.head.lacks_memory,
+            ..*ctx
+        };
+        let whole_group = &mut self.whole_group;
+        let calls_listings = rehearsed.is_some_and(|it| !it.key_counts.is_empty());
+        let (scope, mut is_overlong) = (self.scope.as_ref(), false);
+        let run = |inner: &mut WriteContext<'_>| {
+            part.answer_steps(out, |step, out| {
+                check_damage()?;
+                if is_overlong {
+                    return Err(TOO_LONG_FOR_BATCH);
+                }
+                let is_called = calls_listings && is_listing(&step.command);
+                let outcome = counters
+                    .damage
+                    .step(|| match (whole_group.as_mut(), &router) {
+                        (Some(whole), _) if needs_whole_groups(&step.command) && !is_called => {
+                            whole.run(inner, group, step, out)
+                        }
+                        (_, Some(router)) => {
+                            router.run_step(inner, part.caller(), index.get(), step, out)
+                        }
+                        _ if step.marks & BatchMarks::IN_PLACE != 0 => {
+                            logged_read_step(inner, Some(group), step, out)
+                        }
+                        _ => write_step(inner, part, step, out),
+                    })?;
+                if let (Err(error), Some(scope)) = (&outcome, scope)
+                    && is_batch
+                    && *error == TOO_LONG_FOR_BATCH
+                {
+                    let (step, error) = (index.get(), error.to_string());
+                    scope.deviate(Deviation::Undone { step, error });
+                    is_overlong = true;
+                }
+                index.set(index.get() + 1);
+                outcome
+            })?;
+            check_damage()?;
+            if let Some(lent) = &lent {
+                lent.finish(router.as_ref().is_some_and(|it| it.has_read_time.get()));
+            }
+            run_calls(inner, group, now_ms, part.own_calls())
+        };
+        let run = || with_pin(inner, rehearsed.and_then(|it| it.pin), run);
+        let ((outcome, events), effects) = counters
+            .effects
+            .apart(basis, || counters.key_changes.apart(run));
+        counters.changes.set(changes);
+        (self.events, self.effects) = (events, effects);
+        self.count_accesses(part, &ctx.reader());
+        self.replies = outcome?;
+        Ok(())
+    }
+
+    pub(super) fn take_deviation(&self) -> Option<Deviation> {
+        self.scope.as_ref()?.take_deviation()
+    }
+
+    /// Whether a step was ended because it has used too many keys without having them.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.scope.as_ref().is_some_and(KeyScope::is_exhausted)
+    }
+
+    /// The keys that the steps have used without having them.
+    pub(super) fn take_missing(&self) -> BTreeSet<Box<[u8]>> {
+        self.scope
+            .as_ref()
+            .map(KeyScope::take_missing)
+            .unwrap_or_default()
+    }
+
+    /// Returns the changes of the group's own keys, and those for each loan in its lender's time.
+    pub(super) fn into_writes(
+        self,
+        part: &ParsedPart<'_>,
+        (group, level): (&mut Keyspace, Level),
+    ) -> Result<(WriteSet, Vec<WriteSet>), CommandError> {
+        if part.head.batch.is_some() {
+            // Other commands run before the verdict, and must not get the same room or tokens.
+            group
+                .ledger
+                .claimed
+                .clone_from(&self.keyspace.ledger.claimed);
+            group.raise_fence(self.keyspace.fence());
+        }
+        let mut lenders = MapByKey::default();
+        for (at, loan) in part.head.loans.iter().enumerate() {
+            lenders.extend(loan.keys.iter().map(|key| (*key, at)));
+        }
+        let mut own = WriteSet {
+            fence: self.keyspace.fence(),
+            ..WriteSet::default()
+        };
+        let mut lent = vec![own.clone(); part.head.loans.len()];
+        own.effects = self.effects;
+        let mut written = take_written(&self.keyspace).ok_or(TOO_MANY)?;
+        if let Some(whole_group) = self.whole_group {
+            (own.databases, written) = whole_group.finish(written).ok_or(TOO_MANY)?;
+        }
+        // After a swap, the group and the loans have their keys in other databases.
+        let has_swap = (own.databases.iter()).any(|it| matches!(it, DatabaseChange::Swap(..)));
+        if level.has(Feature::TRANSACTION_CALLS) && !has_swap {
+            // The removal of an absent key then says that it was created, which its watchers have to notice.
+            let lent = self.borrowed.iter().flatten();
+            let lent = LazyCell::new(|| {
+                SetOfKeys::from_iter(lent.map(|it| (&*it.key, it.database as u64)))
+            });
+            written.retain(|(database, key)| {
+                self.keyspace.entry(*database, key).is_some()
+                    || self.keyspace.may_have_created(*database, key)
+                    || group.entry(*database, key).is_some()
+                    || lent.contains(&(&**key, *database as u64))
+            });
+        }
+        for (database, key) in written {
+            let set = lenders.get(&*key).map_or(&mut own, |at| &mut lent[*at]);
+            let entry = self.keyspace.entry(database, &key).cloned();
+            set.writes.push(KeyWrite {
+                database,
+                key,
+                entry,
+            });
+        }
+        for event in &self.events {
+            let set = lenders
+                .get(&*event.key)
+                .map_or(&mut own, |at| &mut lent[*at]);
+            put_event(event, &mut set.events);
+        }
+        for (at, shift) in self.shifts {
+            shift_times(&mut lent[at], shift.reversed());
+        }
+        Ok((own, lent))
+    }
+}
+
+/// Adds a key with this value to a scratch keyspace.
+pub(super) fn add_copy(
+    scratch: &mut Keyspace,
+    (database, entry): (usize, &Entry),
+    value: NewValue<'_>,
+    access: u32,
+) {
+    let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
+    // No write gives this version.
+    let stamp = Stamp { version: 0, access };
+    let is_there = scratch.restore(database, entry.key(), value, expiry, stamp);
+    assert!(is_there, "a new keyspace takes every key");
+}
+
+/// Counts the accesses to the copy of an entry for the entry itself.
+pub(super) fn merge_access(
+    scratch: &Keyspace,
+    group: &Keyspace,
+    clock: &AccessClock,
+    (database, entry): (usize, &Entry),
+) {
+    let access = scratch.entry(database, entry.key()).map(Entry::access);
+    if let Some(access) = access.filter(|it| *it != entry.access()) {
+        group.clock_for(entry.key(), clock).merge(entry, access);
+        group.read_log.note(database, entry);
+    }
+}
+
+fn shift_times(set: &mut WriteSet, shift: TimeShift) {
+    for entry in set.writes.iter_mut().filter_map(|it| it.entry.as_mut()) {
+        *entry = shift.entry(entry).into_owned();
+    }
+}
+
+/// Rehearses the decider's steps in the scratch keyspace of `ctx`. Their errors are replies, unless a
+/// script has a question or exceeds its budget.
+pub(super) fn run_steps(
+    ctx: &mut WriteContext<'_>,
+    steps: &[PartStep<'_>],
+    scope: &KeyScope<'_>,
+    router: &CallRouter<'_>,
+    pin: Option<TimePin>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let script = ScriptInput {
+        scope: Some(scope),
+        calls: Some(router),
+        is_step: true,
+        is_rehearsal: true,
+        ..*ctx.script
+    };
+    let run = |ctx: &mut WriteContext<'_>| {
+        for (index, step) in steps.iter().enumerate() {
+            router.source.begin_step();
+            let start = out.position();
+            match router.run_step(ctx, WriteCaller::CrossGroup, index, step, out) {
+                Err(error @ (CommandError::StepBudget | CommandError::NotServed(_))) => {
+                    return Err(error);
+                }
+                Err(error) => replace_reply(out, start, &error),
+                Ok(()) => {}
+            }
+        }
+        Ok(())
+    };
+    ctx.with_script(&script, |ctx| with_pin(ctx, pin, run))
+}
+
+/// Runs a step that only reads, and is no script.
+pub(super) fn read_step(
+    ctx: &ReadContext<'_>,
+    step: &PartStep<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let is_script = step.command.runs_script() && step.command.keys != Keys::None;
+    match step.command.handler {
+        Handler::Read(handler) if !is_script => pages::run_read(
+            &ReadContext {
+                database: step.database,
+                may_wait: false,
+                ..*ctx
+            },
+            &step.command,
+            handler,
+            step.args,
+            out,
+        ),
+        _ => Err(MALFORMED),
+    }
+}
+
+/// Runs such a step within an entry, on `keyspace` if that is not the one of `ctx`.
+fn logged_read_step(
+    ctx: &mut WriteContext<'_>,
+    keyspace: Option<&Keyspace>,
+    step: &PartStep<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let chance = Cell::new(ctx.next_random());
+    let reader = ReadContext {
+        keyspace: keyspace.unwrap_or(&*ctx.keyspace),
+        chance: Some(&chance),
+        ..ctx.reader()
+    };
+    read_step(&reader, step, out)
+}
+
+/// Runs any step on the keyspace of `ctx`, and leaves its database selected.
+pub(super) fn write_step(
+    ctx: &mut WriteContext<'_>,
+    part: &ParsedPart<'_>,
+    step: &PartStep<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    if ctx
+        .script
+        .scope
+        .is_some_and(|it| !it.admits_keys(&step.command, step.args))
+    {
+        return Err(CommandError::CROSSSLOT);
+    }
+    run_step(ctx, part.caller(), step, out)
+}
+
+/// Like [`write_step`], for a step whose keys the scope has admitted.
+pub(super) fn run_step(
+    ctx: &mut WriteContext<'_>,
+    caller: WriteCaller,
+    step: &PartStep<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let (command, args, key_changes) = (&*step.command, step.args, &ctx.counters.key_changes);
+    let first_change = key_changes.len();
+    ctx.database = step.database;
+    let logged = ctx.script.logged_form(command);
+    let outcome = match logged.map_or(command.handler, |it| it.0.handler) {
+        Handler::Write(handler) => {
+            let script = logged.map_or(*ctx.script, |it| it.1);
+            ctx.with_script(&script, |ctx| caller.run(ctx, command, handler, args, out))
+        }
+        _ => logged_read_step(ctx, None, step, out),
+    };
+    events::name(command, args, key_changes, first_change);
+    outcome
+}

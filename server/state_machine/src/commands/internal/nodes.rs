@@ -1,0 +1,96 @@
+//! The internal commands with which the root group numbers and forgets nodes.
+
+use bailiwick_authority::authority::GroupRecord;
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::NodeId;
+
+use crate::commands::flags::KEEPS_KEYS;
+use crate::commands::{
+    Change, Command, CommandError, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns,
+    WriteContext, parse,
+};
+
+const FLAGS: u64 = Flag::Internal as u64 | Flag::Write as u64 | Flag::Level6 as u64;
+
+pub(crate) static COMMANDS: &[Command] = &[
+    // key highest-known-number -> the number of the node with this key.
+    Command {
+        name: "_nodejoin",
+        arity: 3,
+        flags: FLAGS | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, join)
+    },
+    // number -> OK, or the number of a group of which the node is a member.
+    Command {
+        name: "_nodeforget",
+        arity: 2,
+        flags: FLAGS | KEEPS_KEYS,
+        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, forget)
+    },
+    // number -> 1 if the node is a member of this group, which may be any; otherwise 0.
+    Command {
+        name: "_ismember",
+        arity: 2,
+        flags: Flag::Internal as u64 | Flag::Readonly as u64 | Flag::Level7 as u64,
+        ..DEFAULT.read(Returns::Part, Pages::None, is_member)
+    },
+];
+
+fn join(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let key = args.arg(1).try_into().map_err(|_| CommandError::Syntax)?;
+    let known = parse::integer(args.arg(2))?.unsigned_abs();
+    let members = ctx.authority.groups().flat_map(|(_, group)| &group.members);
+    let above = members.map(|member| member.node.0).fold(known, u64::max);
+    let number = ctx.nodes.assign(key, above).ok_or(CommandError::text(
+        "ERR the cluster has no number left for another node",
+    ))?;
+    if ctx.nodes.forgotten().contains(&number) {
+        return Err(CommandError::composed(format!(
+            "ERR the cluster has forgotten node {number}, which had this key; join with an empty \
+             data directory"
+        )));
+    }
+    out.integer(number as i64);
+    Ok(())
+}
+
+fn forget(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let number = parse::integer(args.arg(1))?.unsigned_abs();
+    let has_it = |group: &GroupRecord| group.members.iter().any(|it| it.node.0 == number);
+    let holder = ctx
+        .authority
+        .groups()
+        .find_map(|(id, group)| has_it(group).then_some(id));
+    match holder {
+        Some(group) => out.integer(group.0.into()),
+        None => {
+            ctx.nodes.forget(number);
+            ctx.authority.set_draining(NodeId(number), false);
+            out.ok();
+        }
+    }
+    Ok(())
+}
+
+fn is_member(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let number = parse::integer(args.arg(1))?.unsigned_abs();
+    let in_log = CommandError::text("ERR this command does not run in the log");
+    let (_, copies) = ctx.copies.ok_or(in_log)?;
+    out.integer(copies.has_member(NodeId(number)).into());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::{Fixture, run};
+
+    #[test]
+    fn a_forgotten_key_does_not_come_back() {
+        let mut fixture = Fixture::default();
+        let join = format!("_NODEJOIN {} 3", "k".repeat(32));
+        assert_eq!(run(&mut fixture, &join), "4");
+        assert_eq!(run(&mut fixture, "_NODEFORGET 4"), "+OK");
+        assert!(run(&mut fixture, &join).contains("has forgotten node 4"));
+        assert_eq!(run(&mut fixture, "_NODEJOIN k 3"), "-ERR syntax error");
+    }
+}

@@ -1,0 +1,202 @@
+//! Table rows of the commands on the node.
+//!
+//! This module only has the rows; the `node` module runs these commands.
+
+use crate::commands::flags::{ADMIN, ANYTIME, FAST, READONLY, UNSCRIPTED};
+use crate::commands::{Category, Command, DEFAULT, Family, Flag, Group, NodeCommand};
+
+/// Common fields of this command's two names.
+const REPLICAOF: Family = Family {
+    arity: -3,
+    flags: Flag::Admin as u64
+        | Flag::Noscript as u64
+        | Flag::Stale as u64
+        | Flag::NoAsyncLoading as u64,
+    group: Group::Server,
+    summary: "Follows a Redis server, or ends that. A member of the node's group is made its leader.",
+    syntax: "<host port | CLUSTER address | NO ONE> [FORCE]",
+    ..DEFAULT
+};
+
+pub(crate) static COMMANDS: &[Command] = &[
+    Command {
+        name: "info",
+        arity: -1,
+        flags: ANYTIME,
+        categories: Category::Dangerous as u32,
+        group: Group::Server,
+        summary: "Reports on the server, in sections.",
+        syntax: "[section [section ...]]",
+        tips: &[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ],
+        ..DEFAULT.node(NodeCommand::Info)
+    },
+    Command {
+        name: "module",
+        arity: -2,
+        group: Group::Server,
+        since: "4.0.0",
+        complexity: "Depends on subcommand.",
+        summary: "Tells of Redis's modules, which cannot be loaded.",
+        ..DEFAULT.container(MODULE_SUBCOMMANDS)
+    },
+    Command {
+        name: "time",
+        flags: FAST | ANYTIME,
+        group: Group::Server,
+        since: "2.6.0",
+        summary: "Tells the server's time in seconds and microseconds.",
+        tips: &["nondeterministic_output"],
+        ..DEFAULT.node(NodeCommand::Time)
+    },
+    Command {
+        name: "lastsave",
+        flags: FAST | ANYTIME,
+        categories: Category::Admin as u32 | Category::Dangerous as u32,
+        group: Group::Server,
+        summary: "Tells when the last checkpoint was written.",
+        tips: &["nondeterministic_output"],
+        ..DEFAULT.node(NodeCommand::Lastsave)
+    },
+    Command {
+        name: "save",
+        flags: Flag::Admin as u64
+            | Flag::Noscript as u64
+            | Flag::NoAsyncLoading as u64
+            | Flag::NoMulti as u64,
+        group: Group::Server,
+        complexity: "O(N) where N is the number of keys",
+        summary: "Writes a checkpoint and waits for it.",
+        ..DEFAULT.node(NodeCommand::Save)
+    },
+    Command {
+        name: "bgsave",
+        arity: -1,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoAsyncLoading as u64,
+        group: Group::Server,
+        summary: "Writes a checkpoint while commands go on.",
+        syntax: "[SCHEDULE]",
+        ..DEFAULT.node(NodeCommand::Bgsave)
+    },
+    Command {
+        name: "bgrewriteaof",
+        flags: Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoAsyncLoading as u64,
+        group: Group::Server,
+        summary: "Shortens the log to what the latest state needs.",
+        ..DEFAULT.node(NodeCommand::Bgrewriteaof)
+    },
+    Command {
+        name: "sync",
+        flags: Flag::Admin as u64
+            | Flag::Noscript as u64
+            | Flag::NoAsyncLoading as u64
+            | Flag::NoMulti as u64,
+        group: Group::Server,
+        complexity: "O(N) where N is the number of keys",
+        summary: "Sends all keys as an RDB file, and then their changes.",
+        ..DEFAULT.node(NodeCommand::Sync)
+    },
+    Command {
+        name: "psync",
+        arity: -3,
+        flags: Flag::Admin as u64
+            | Flag::Noscript as u64
+            | Flag::NoAsyncLoading as u64
+            | Flag::NoMulti as u64,
+        group: Group::Server,
+        since: "2.8.0",
+        summary: "Sends a replica the changes since an offset, or all keys first.",
+        syntax: "replicationid offset [arg [arg ...]]",
+        ..DEFAULT.node(NodeCommand::Psync)
+    },
+    Command {
+        name: "replconf",
+        arity: -1,
+        flags: Flag::AllowBusy as u64 | ADMIN,
+        group: Group::Server,
+        since: "3.0.0",
+        summary: "Takes what a replica or a backup tool says of itself.",
+        syntax: "[name value [name value ...]]",
+        ..DEFAULT.node(NodeCommand::Replconf)
+    },
+    Command {
+        name: "shutdown",
+        arity: -1,
+        flags: Flag::NoMulti as u64 | Flag::AllowBusy as u64 | ADMIN,
+        group: Group::Server,
+        summary: "Stops the server.",
+        syntax: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
+        ..DEFAULT.node(NodeCommand::Shutdown)
+    },
+    Command {
+        name: "debug",
+        arity: -2,
+        flags: ADMIN,
+        group: Group::Server,
+        complexity: "Depends on subcommand.",
+        summary: "Serves tests and developers.",
+        syntax: "subcommand [arg [arg ...]]",
+        ..DEFAULT.node(NodeCommand::Debug)
+    },
+    Command {
+        name: "monitor",
+        flags: ADMIN,
+        group: Group::Server,
+        summary: "Streams every command that the server runs.",
+        ..DEFAULT.node(NodeCommand::Monitor)
+    },
+    Command {
+        name: "role",
+        flags: FAST | UNSCRIPTED,
+        categories: Category::Admin as u32 | Category::Dangerous as u32,
+        group: Group::Server,
+        since: "2.8.12",
+        summary: "Tells the node's part in replication.",
+        ..DEFAULT.node(NodeCommand::Role)
+    },
+    Command {
+        name: "replicaof",
+        since: "5.0.0",
+        ..REPLICAOF.node(NodeCommand::Replicaof)
+    },
+    Command {
+        name: "slaveof",
+        ..REPLICAOF.node(NodeCommand::Replicaof)
+    },
+    Command {
+        name: "lolwut",
+        arity: -1,
+        flags: READONLY | FAST,
+        group: Group::Server,
+        since: "5.0.0",
+        summary: "Shows a picture and the version.",
+        syntax: "[VERSION version]",
+        ..DEFAULT.node(NodeCommand::Lolwut)
+    },
+];
+
+static MODULE_SUBCOMMANDS: &[Command] = &[
+    Command {
+        name: "help",
+        arity: 2,
+        flags: ANYTIME,
+        group: Group::Server,
+        since: "5.0.0",
+        summary: "Lists the subcommands.",
+        parent: "module",
+        ..DEFAULT.node(NodeCommand::Help)
+    },
+    Command {
+        name: "list",
+        arity: 2,
+        flags: Flag::Admin as u64 | Flag::Noscript as u64,
+        group: Group::Server,
+        since: "4.0.0",
+        summary: "Lists the modules of Redis whose commands are built in.",
+        parent: "module",
+        ..DEFAULT.node(NodeCommand::ModuleList)
+    },
+];
