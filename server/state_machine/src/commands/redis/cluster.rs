@@ -71,6 +71,13 @@ const CHANGES_NODES: Family = Family {
     ..REFUSED
 };
 
+const CLUSTER_SUB: Family = Family {
+    flags: ANYTIME,
+    group: Group::Cluster,
+    parent: "cluster",
+    ..DEFAULT
+};
+
 static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "addslots",
@@ -97,26 +104,22 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "count-failure-reports",
         arity: 3,
         flags: Flag::Admin as u64 | Flag::Stale as u64,
-        group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Counts the reports that a node has failed: none, because each node sees its own links.",
         syntax: "node-id",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterCountfailurereports)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterCountfailurereports)
     },
     Command {
         name: "countkeysinslot",
         arity: 3,
         flags: Flag::Stale as u64,
-        group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of keys of the groups that this node leads",
         summary: "Counts the keys of a slot in the groups that this node leads.",
         syntax: "slot",
-        parent: "cluster",
-        ..DEFAULT.node(NodeCommand::ClusterCountkeysinslot)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterCountkeysinslot)
     },
     Command {
         name: "delslots",
@@ -174,60 +177,46 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "getkeysinslot",
         arity: 4,
         flags: Flag::Stale as u64,
-        group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of keys of the groups that this node leads",
         summary: "Lists keys of a slot in the groups that this node leads.",
         syntax: "slot count",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterGetkeysinslot)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterGetkeysinslot)
     },
     Command {
         name: "help",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "5.0.0",
         summary: "Lists the subcommands.",
-        parent: "cluster",
-        ..DEFAULT.node(NodeCommand::Help)
+        ..CLUSTER_SUB.node(NodeCommand::Help)
     },
     Command {
         name: "info",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of groups",
         summary: "Reports how many slots and nodes there are, and how many of them can be reached.",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterInfo)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterInfo)
     },
     Command {
         name: "keyslot",
         arity: 3,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the length of the key",
         summary: "Tells the slot of a key.",
         syntax: "key",
-        parent: "cluster",
-        ..DEFAULT.node(NodeCommand::ClusterKeyslot)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterKeyslot)
     },
     Command {
         name: "links",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "7.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows the state and the counters of the link to each other node.",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterLinks)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterLinks)
     },
     Command {
         name: "meet",
@@ -240,46 +229,34 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "members",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: SINCE,
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows what nodes say of themselves, and whether they seem to be there.",
-        parent: "cluster",
-        ..DEFAULT.node(NodeCommand::ClusterMembers)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterMembers)
     },
     Command {
         name: "myid",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "3.0.0",
         summary: "Tells the name of this node.",
-        parent: "cluster",
-        ..DEFAULT.node(NodeCommand::ClusterMyid)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterMyid)
     },
     Command {
         name: "myshardid",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "7.2.0",
         summary: "Tells the name of the group whose slots this node serves or copies.",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterMyshardid)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterMyshardid)
     },
     Command {
         name: "nodes",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Lists the nodes with their roles and slots.",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterNodes)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterNodes)
     },
     Command {
         name: "plan",
@@ -296,14 +273,12 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "replicas",
         arity: 3,
         flags: Flag::Admin as u64 | ANYTIME,
-        group: Group::Cluster,
         since: "5.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Lists the nodes that keep copies for a node.",
         syntax: "node-id",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterReplicas)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterReplicas)
     },
     Command {
         name: "replicate",
@@ -323,13 +298,10 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "ring",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: SINCE,
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows the ring of nodes, and this node's neighbours on it.",
-        parent: "cluster",
-        ..DEFAULT.node(NodeCommand::ClusterRing)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterRing)
     },
     Command {
         name: "saveconfig",
@@ -354,52 +326,41 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "shards",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "7.0.0",
         complexity: "O(N) where N is the number of groups",
         summary: "Lists the groups with their slots and members.",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterShards)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterShards)
     },
     Command {
         name: "slaves",
         arity: 3,
         flags: Flag::Admin as u64 | ANYTIME,
-        group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Lists the nodes that keep copies for a node.",
         syntax: "node-id",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterReplicas)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterReplicas)
     },
     Command {
         name: "slot-stats",
         arity: -4,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "8.2.0",
         complexity: "O(N) where N is the number of keys in the groups that this node leads",
         summary: "Counts the keys in this node's slots.",
         syntax: "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>",
-        parent: "cluster",
         tips: &["nondeterministic_output", "request_policy:all_shards"],
-        ..DEFAULT.node(NodeCommand::ClusterSlotStats)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterSlotStats)
     },
     Command {
         name: "slots",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
         since: "3.0.0",
         complexity: "O(N) where N is the number of slot ranges",
         summary: "Lists the ranges of slots with the nodes that serve them.",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterSlots)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterSlots)
     },
     Command {
         name: "status",
@@ -412,97 +373,85 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
             | ANYTIME,
         // It shows what INFO shows.
         categories: Category::Dangerous as u32,
-        group: Group::Cluster,
         since: "0.2.0",
         complexity: "O(N) where N is the number of nodes and groups",
         summary: "Describes nodes, groups, prefixes and what needs attention, as JSON.",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterStatus)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterStatus)
     },
     Command {
         name: "transactions",
         arity: 2,
         flags: CHANGES_GROUP | Flag::SkipSlowlog as u64 | Flag::Level7 as u64,
-        group: Group::Cluster,
         since: "0.2.0",
         complexity: "O(N) where N is the number of groups and of their transactions",
         summary: "Lists the transactions across groups that are under way or in doubt.",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterTransactions)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterTransactions)
     },
     Command {
         name: "upgrade",
         arity: -2,
         flags: CHANGES_GROUP | Flag::Level7 as u64,
-        group: Group::Cluster,
         since: "0.2.0",
         complexity: "O(N) where N is the number of nodes and groups",
         summary: "Shows how far an upgrade is, or finishes it, after which no node can return to the older version.",
         syntax: "[STATUS | FINISH]",
-        parent: "cluster",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::ClusterUpgrade)
+        ..CLUSTER_SUB.node(NodeCommand::ClusterUpgrade)
     },
 ];
+
+const ROUTE_SUB: Family = Family {
+    group: Group::Cluster,
+    since: SINCE,
+    parent: "route",
+    ..DEFAULT
+};
 
 static ROUTE_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "atomic",
         arity: 3,
         flags: ANYTIME | Flag::Noscript as u64,
-        group: Group::Cluster,
         since: "0.2.0",
         summary: "Chooses whether this connection's requests for keys of several groups run as transactions, or are split or refused.",
         syntax: "<ON | OFF>",
-        parent: "route",
-        ..DEFAULT.node(NodeCommand::RouteAtomic)
+        ..ROUTE_SUB.node(NodeCommand::RouteAtomic)
     },
     Command {
         name: "explain",
         arity: 3,
         flags: ANYTIME,
-        group: Group::Cluster,
-        since: SINCE,
         complexity: "O(N) where N is the number of groups",
         summary: "Tells which prefix a key belongs to, who owns it, and how far that is from here.",
         syntax: "key",
-        parent: "route",
-        ..DEFAULT.node(NodeCommand::RouteExplain)
+        ..ROUTE_SUB.node(NodeCommand::RouteExplain)
     },
     Command {
         name: "help",
         arity: 2,
         flags: ANYTIME,
-        group: Group::Cluster,
-        since: SINCE,
         summary: "Lists the subcommands.",
-        parent: "route",
-        ..DEFAULT.node(NodeCommand::Help)
+        ..ROUTE_SUB.node(NodeCommand::Help)
     },
     Command {
         name: "mode",
         arity: 3,
         flags: ANYTIME | Flag::Noscript as u64,
-        group: Group::Cluster,
-        since: SINCE,
         summary: "Chooses whether this connection's requests for other groups are passed on, or answered with where they belong.",
         syntax: "<PROXY | REDIRECT>",
-        parent: "route",
-        ..DEFAULT.node(NodeCommand::RouteMode)
+        ..ROUTE_SUB.node(NodeCommand::RouteMode)
     },
     Command {
         name: "token",
         arity: -2,
         flags: ANYTIME | Flag::Noscript as u64 | Flag::Level7 as u64,
-        group: Group::Cluster,
         since: "0.2.0",
         complexity: "O(N) where N is the number of groups",
         summary: "Returns a token of what this connection has seen and written, after adding that of another one.",
         syntax: "[token]",
-        parent: "route",
-        ..DEFAULT.node(NodeCommand::RouteToken)
+        ..ROUTE_SUB.node(NodeCommand::RouteToken)
     },
 ];
 
@@ -522,6 +471,14 @@ const fn change(name: &'static str, summary: &'static str, what: NodeCommand) ->
     }
 }
 
+const GROUP_SUB: Family = Family {
+    flags: ANYTIME,
+    group: Group::Cluster,
+    since: SINCE,
+    parent: "group",
+    ..DEFAULT
+};
+
 static GROUP_SUBCOMMANDS: &[Command] = &[
     change(
         "add",
@@ -532,72 +489,51 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         name: "create",
         arity: -5,
         flags: CHANGES_GROUP,
-        group: Group::Cluster,
-        since: SINCE,
         complexity: "O(N) where N is the number of nodes",
         summary: "Creates a group of these nodes or by a rule, which can be given prefixes then.",
         syntax: "group <NODES node-id [node-id ...] | REGIONS region:count [region:count ...] [LEADER region [region ...]]>",
-        parent: "group",
-        ..DEFAULT.node(NodeCommand::GroupCreate)
+        ..GROUP_SUB.node(NodeCommand::GroupCreate)
     },
     Command {
         name: "drop",
         arity: -3,
         flags: CHANGES_GROUP | Flag::Level7 as u64,
-        group: Group::Cluster,
-        since: SINCE,
         complexity: "O(N) where N is the number of groups and prefixes",
         summary: "Drops a group that has no prefixes.",
         syntax: "group [EVACUATE]",
-        parent: "group",
-        ..DEFAULT.node(NodeCommand::GroupDrop)
+        ..GROUP_SUB.node(NodeCommand::GroupDrop)
     },
     Command {
         name: "help",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
-        since: SINCE,
         summary: "Lists the subcommands.",
-        parent: "group",
-        ..DEFAULT.node(NodeCommand::Help)
+        ..GROUP_SUB.node(NodeCommand::Help)
     },
     Command {
         name: "info",
         arity: -2,
-        flags: ANYTIME,
-        group: Group::Cluster,
-        since: SINCE,
         complexity: "O(N) where N is the number of members",
         summary: "Reports on a group as this node or a member sees it, and on each of its members.",
         syntax: "[group]",
-        parent: "group",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::GroupInfo)
+        ..GROUP_SUB.node(NodeCommand::GroupInfo)
     },
     Command {
         name: "list",
         arity: 2,
-        flags: ANYTIME,
-        group: Group::Cluster,
-        since: SINCE,
         complexity: "O(N) where N is the number of groups",
         summary: "Lists all groups with their leaders, members, regions and rules.",
-        parent: "group",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::GroupList)
+        ..GROUP_SUB.node(NodeCommand::GroupList)
     },
     Command {
         name: "recover",
         arity: -3,
         flags: CHANGES_GROUP,
-        group: Group::Cluster,
-        since: SINCE,
         complexity: "O(1)",
         summary: "Goes on with this node as the only member if most are lost for good; without FORCE, tells what is lost.",
         syntax: "group [FORCE]",
-        parent: "group",
-        ..DEFAULT.node(NodeCommand::GroupRecover)
+        ..GROUP_SUB.node(NodeCommand::GroupRecover)
     },
     change(
         "remove",

@@ -4,107 +4,102 @@
 //! This module only has the rows; the `node` module has the connections and runs these commands.
 
 use crate::commands::flags::{ANYTIME, FAST, UNSCRIPTED};
-use crate::commands::{Category, Command, DEFAULT, Flag, Group, NodeCommand};
+use crate::commands::{Category, Command, DEFAULT, Family, Flag, Group, NodeCommand};
+
+const ROW: Family = Family {
+    categories: Category::Connection as u32,
+    ..DEFAULT
+};
 
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "ping",
         arity: -1,
         flags: FAST,
-        categories: Category::Connection as u32,
         group: Group::Connection,
         summary: "Answers, to show that the server is there.",
         syntax: "[message]",
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..DEFAULT.node(NodeCommand::Ping)
+        ..ROW.node(NodeCommand::Ping)
     },
     Command {
         name: "echo",
         arity: 2,
         flags: FAST | ANYTIME,
-        categories: Category::Connection as u32,
         group: Group::Connection,
         summary: "Sends the message back.",
         syntax: "message",
-        ..DEFAULT.node(NodeCommand::Echo)
+        ..ROW.node(NodeCommand::Echo)
     },
     Command {
         name: "hello",
         arity: -1,
         flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
-        categories: Category::Connection as u32,
         group: Group::Connection,
         since: "6.0.0",
         summary: "Chooses the protocol version, and may authenticate and name the connection.",
         syntax: "[protover [AUTH username password] [SETNAME clientname]]",
-        ..DEFAULT.node(NodeCommand::Hello)
+        ..ROW.node(NodeCommand::Hello)
     },
     Command {
         name: "auth",
         arity: -2,
         flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
-        categories: Category::Connection as u32,
         group: Group::Connection,
         complexity: "O(N) where N is the number of the user's passwords",
         summary: "Authenticates the connection.",
         syntax: "[username] password",
-        ..DEFAULT.node(NodeCommand::Auth)
+        ..ROW.node(NodeCommand::Auth)
     },
     Command {
         name: "select",
         arity: 2,
         flags: FAST | ANYTIME,
-        categories: Category::Connection as u32,
         group: Group::Connection,
         summary: "Chooses the database of the connection.",
         syntax: "index",
-        ..DEFAULT.node(NodeCommand::Select)
+        ..ROW.node(NodeCommand::Select)
     },
     Command {
         name: "quit",
         arity: -1,
         flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
-        categories: Category::Connection as u32,
         group: Group::Connection,
         summary: "Closes the connection.",
-        ..DEFAULT.node(NodeCommand::Quit)
+        ..ROW.node(NodeCommand::Quit)
     },
     Command {
         name: "reset",
         flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
-        categories: Category::Connection as u32,
         group: Group::Connection,
         since: "6.2.0",
         summary: "Brings the connection back to the state in which it began.",
-        ..DEFAULT.node(NodeCommand::Reset)
+        ..ROW.node(NodeCommand::Reset)
     },
     Command {
         name: "readonly",
         arity: -1,
         flags: FAST | ANYTIME,
-        categories: Category::Connection as u32,
         group: Group::Cluster,
         since: "3.0.0",
         summary: "Lets reads show what a copy in this region has, which may be behind the leader.",
         syntax: "[MAXAGE milliseconds]",
-        ..DEFAULT.node(NodeCommand::Readonly)
+        ..ROW.node(NodeCommand::Readonly)
     },
     Command {
         name: "readwrite",
         flags: FAST | ANYTIME,
-        categories: Category::Connection as u32,
         group: Group::Cluster,
         since: "3.0.0",
         summary: "Takes READONLY back: reads show the latest state.",
-        ..DEFAULT.node(NodeCommand::Readwrite)
+        ..ROW.node(NodeCommand::Readwrite)
     },
     Command {
         name: "asking",
         flags: FAST,
-        categories: Category::Connection as u32,
         group: Group::Cluster,
         since: "3.0.0",
         summary: "Announces that the next command follows a redirect.",
-        ..DEFAULT.node(NodeCommand::Asking)
+        ..ROW.node(NodeCommand::Asking)
     },
 ];

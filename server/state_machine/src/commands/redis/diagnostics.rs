@@ -5,7 +5,9 @@
 
 use super::memory_usage::memory_usage;
 use crate::commands::flags::{ADMIN, ANYTIME, READONLY};
-use crate::commands::{Command, DEFAULT, Flag, Group, Keys, NodeCommand, Pages, Returns, key_uses};
+use crate::commands::{
+    Command, DEFAULT, Family, Flag, Group, Keys, NodeCommand, Pages, Returns, key_uses,
+};
 
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
@@ -46,69 +48,61 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
 ];
 
+const MEMORY_SUB: Family = Family {
+    group: Group::Server,
+    since: "4.0.0",
+    parent: "memory",
+    ..DEFAULT
+};
+
 static MEMORY_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "doctor",
         arity: 2,
-        group: Group::Server,
-        since: "4.0.0",
         summary: "Says whether the memory figures look sound.",
-        parent: "memory",
         tips: &[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::MemoryDoctor)
+        ..MEMORY_SUB.node(NodeCommand::MemoryDoctor)
     },
     Command {
         name: "help",
         arity: 2,
         flags: ANYTIME,
-        group: Group::Server,
-        since: "4.0.0",
         summary: "Lists the subcommands.",
-        parent: "memory",
-        ..DEFAULT.node(NodeCommand::Help)
+        ..MEMORY_SUB.node(NodeCommand::Help)
     },
     Command {
         name: "malloc-stats",
         arity: 2,
-        group: Group::Server,
-        since: "4.0.0",
         summary: "Shows the allocator's own figures.",
-        parent: "memory",
         tips: &[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::MemoryMallocStats)
+        ..MEMORY_SUB.node(NodeCommand::MemoryMallocStats)
     },
     Command {
         name: "purge",
         arity: 2,
-        group: Group::Server,
-        since: "4.0.0",
         complexity: "Depends on the allocator",
         summary: "Asks the allocator to give memory back.",
-        parent: "memory",
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
-        ..DEFAULT.node(NodeCommand::MemoryPurge)
+        ..MEMORY_SUB.node(NodeCommand::MemoryPurge)
     },
     Command {
         name: "stats",
         arity: 2,
-        group: Group::Server,
-        since: "4.0.0",
         summary: "Lists memory figures.",
-        parent: "memory",
         tips: &[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::MemoryStats)
+        ..MEMORY_SUB.node(NodeCommand::MemoryStats)
     },
     Command {
         name: "usage",
@@ -119,233 +113,196 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
             last: 2,
             step: 1,
         },
-        group: Group::Server,
-        since: "4.0.0",
         summary: "Estimates the bytes that a key and its value take.",
         syntax: "key [SAMPLES count]",
-        parent: "memory",
         key_uses: &[key_uses::INSPECT],
-        ..DEFAULT.read(Returns::Short, Pages::None, memory_usage)
+        ..MEMORY_SUB.read(Returns::Short, Pages::None, memory_usage)
     },
 ];
+
+const SLOWLOG_SUB: Family = Family {
+    flags: Flag::Admin as u64 | ANYTIME,
+    group: Group::Server,
+    since: "2.2.12",
+    parent: "slowlog",
+    ..DEFAULT
+};
 
 static SLOWLOG_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "get",
         arity: -2,
-        flags: Flag::Admin as u64 | ANYTIME,
-        group: Group::Server,
-        since: "2.2.12",
         complexity: "O(N) where N is the number of entries shown",
         summary: "Shows the log's latest entries.",
         syntax: "[count]",
-        parent: "slowlog",
         tips: &["request_policy:all_nodes", "nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::SlowlogGet)
+        ..SLOWLOG_SUB.node(NodeCommand::SlowlogGet)
     },
     Command {
         name: "help",
         arity: 2,
         flags: ANYTIME,
-        group: Group::Server,
         since: "6.2.0",
         summary: "Lists the subcommands.",
-        parent: "slowlog",
-        ..DEFAULT.node(NodeCommand::Help)
+        ..SLOWLOG_SUB.node(NodeCommand::Help)
     },
     Command {
         name: "len",
         arity: 2,
-        flags: Flag::Admin as u64 | ANYTIME,
-        group: Group::Server,
-        since: "2.2.12",
         summary: "Counts the log's entries.",
-        parent: "slowlog",
         tips: &[
             "request_policy:all_nodes",
             "response_policy:agg_sum",
             "nondeterministic_output",
         ],
-        ..DEFAULT.node(NodeCommand::SlowlogLen)
+        ..SLOWLOG_SUB.node(NodeCommand::SlowlogLen)
     },
     Command {
         name: "reset",
         arity: 2,
-        flags: Flag::Admin as u64 | ANYTIME,
-        group: Group::Server,
-        since: "2.2.12",
         complexity: "O(N) where N is the number of entries",
         summary: "Empties the log.",
-        parent: "slowlog",
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        ..DEFAULT.node(NodeCommand::SlowlogReset)
+        ..SLOWLOG_SUB.node(NodeCommand::SlowlogReset)
     },
 ];
+
+const HOTKEYS_SUB: Family = Family {
+    flags: Flag::Admin as u64 | Flag::Noscript as u64,
+    group: Group::Server,
+    since: "8.6.0",
+    parent: "hotkeys",
+    ..DEFAULT
+};
 
 static HOTKEYS_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "get",
         arity: 2,
-        flags: Flag::Admin as u64 | Flag::Noscript as u64,
-        group: Group::Server,
-        since: "8.6.0",
         summary: "Shows the hottest keys, and the totals.",
         complexity: "O(K) where K is the number of keys shown",
-        parent: "hotkeys",
         tips: &[
             "nondeterministic_output",
             "request_policy:special",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::HotkeysGet)
+        ..HOTKEYS_SUB.node(NodeCommand::HotkeysGet)
     },
     Command {
         name: "help",
         arity: 2,
         flags: ANYTIME,
-        group: Group::Server,
         since: "8.6.1",
         summary: "Lists the subcommands.",
-        parent: "hotkeys",
-        ..DEFAULT.node(NodeCommand::Help)
+        ..HOTKEYS_SUB.node(NodeCommand::Help)
     },
     Command {
         name: "reset",
         arity: 2,
-        flags: Flag::Admin as u64 | Flag::Noscript as u64,
-        group: Group::Server,
-        since: "8.6.0",
         summary: "Drops the counts, after they were stopped.",
-        parent: "hotkeys",
         tips: &["request_policy:special"],
-        ..DEFAULT.node(NodeCommand::HotkeysReset)
+        ..HOTKEYS_SUB.node(NodeCommand::HotkeysReset)
     },
     Command {
         name: "start",
         arity: -2,
-        flags: Flag::Admin as u64 | Flag::Noscript as u64,
-        group: Group::Server,
-        since: "8.6.0",
         summary: "Begins to count time and bytes by key.",
         syntax: "<METRICS count [CPU] [NET]> [COUNT k] [DURATION seconds] [SAMPLE ratio] \
                  [SLOTS count slot [slot ...]]",
-        parent: "hotkeys",
         tips: &["request_policy:special"],
-        ..DEFAULT.node(NodeCommand::HotkeysStart)
+        ..HOTKEYS_SUB.node(NodeCommand::HotkeysStart)
     },
     Command {
         name: "stop",
         arity: 2,
-        flags: Flag::Admin as u64 | Flag::Noscript as u64,
-        group: Group::Server,
-        since: "8.6.0",
         summary: "Ends the counting, and keeps the counts.",
-        parent: "hotkeys",
         tips: &["request_policy:special"],
-        ..DEFAULT.node(NodeCommand::HotkeysStop)
+        ..HOTKEYS_SUB.node(NodeCommand::HotkeysStop)
     },
 ];
+
+const LATENCY_SUB: Family = Family {
+    flags: ADMIN,
+    group: Group::Server,
+    since: "2.8.13",
+    parent: "latency",
+    ..DEFAULT
+};
 
 static LATENCY_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "doctor",
         arity: 2,
-        flags: ADMIN,
-        group: Group::Server,
-        since: "2.8.13",
         summary: "Says what the recorded delays may mean.",
-        parent: "latency",
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::LatencyDoctor)
+        ..LATENCY_SUB.node(NodeCommand::LatencyDoctor)
     },
     Command {
         name: "graph",
         arity: 3,
-        flags: ADMIN,
-        group: Group::Server,
-        since: "2.8.13",
         summary: "Draws an event's delays.",
         syntax: "event",
-        parent: "latency",
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::LatencyGraph)
+        ..LATENCY_SUB.node(NodeCommand::LatencyGraph)
     },
     Command {
         name: "help",
         arity: 2,
         flags: ANYTIME,
-        group: Group::Server,
-        since: "2.8.13",
         summary: "Lists the subcommands.",
-        parent: "latency",
-        ..DEFAULT.node(NodeCommand::Help)
+        ..LATENCY_SUB.node(NodeCommand::Help)
     },
     Command {
         name: "histogram",
         arity: -2,
-        flags: ADMIN,
-        group: Group::Server,
         since: "7.0.0",
         complexity: "O(N) where N is the number of commands shown",
         summary: "Shows how commands' durations are distributed.",
         syntax: "[command [command ...]]",
-        parent: "latency",
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::LatencyHistogram)
+        ..LATENCY_SUB.node(NodeCommand::LatencyHistogram)
     },
     Command {
         name: "history",
         arity: 3,
-        flags: ADMIN,
-        group: Group::Server,
-        since: "2.8.13",
         summary: "Lists the delays of an event.",
         syntax: "event",
-        parent: "latency",
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::LatencyHistory)
+        ..LATENCY_SUB.node(NodeCommand::LatencyHistory)
     },
     Command {
         name: "latest",
         arity: 2,
-        flags: ADMIN,
-        group: Group::Server,
-        since: "2.8.13",
         summary: "Shows the latest delay of each event.",
-        parent: "latency",
         tips: &[
             "nondeterministic_output",
             "request_policy:all_nodes",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::LatencyLatest)
+        ..LATENCY_SUB.node(NodeCommand::LatencyLatest)
     },
     Command {
         name: "reset",
         arity: -2,
-        flags: ADMIN,
-        group: Group::Server,
-        since: "2.8.13",
         summary: "Forgets the delays of the named events, or all.",
         syntax: "[event [event ...]]",
-        parent: "latency",
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        ..DEFAULT.node(NodeCommand::LatencyReset)
+        ..LATENCY_SUB.node(NodeCommand::LatencyReset)
     },
 ];

@@ -7,18 +7,23 @@ use bailiwick_frame::{Args, Encoder};
 
 use crate::commands::flags::{FAST, OVERWRITES, READONLY, REPEATABLE, WRITE};
 use crate::commands::{
-    Category, Change, Command, DEFAULT, FanOut, Keys, Noop, NoopReply, Outcome, Pages, ReadContext,
-    Returns, Split, WriteContext, key_uses,
+    Category, Change, Command, DEFAULT, Family, FanOut, Keys, Noop, NoopReply, Outcome, Pages,
+    ReadContext, Returns, Split, WriteContext, key_uses,
 };
 
 const KEYSPACE: u32 = Category::Keyspace as u32;
+
+const ROW: Family = Family {
+    flags: READONLY | FAST,
+    categories: KEYSPACE,
+    ..DEFAULT
+};
 
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "del",
         arity: -2,
         flags: WRITE | REPEATABLE | OVERWRITES,
-        categories: KEYSPACE,
         keys: Keys::ALL,
         complexity: "O(N) where N is the number of keys",
         summary: "Removes keys and counts those that were there.",
@@ -28,13 +33,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::DELETE],
         split: Split::Sum,
-        ..DEFAULT.write(Change::Removes, Returns::Short, Pages::Unread, del)
+        ..ROW.write(Change::Removes, Returns::Short, Pages::Unread, del)
     },
     Command {
         name: "unlink",
         arity: -2,
         flags: WRITE | FAST | REPEATABLE | OVERWRITES,
-        categories: KEYSPACE,
         keys: Keys::ALL,
         since: "4.0.0",
         complexity: "O(N) where N is the number of keys",
@@ -45,13 +49,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::DELETE],
         split: Split::Sum,
-        ..DEFAULT.write(Change::Removes, Returns::Short, Pages::Unread, del)
+        ..ROW.write(Change::Removes, Returns::Short, Pages::Unread, del)
     },
     Command {
         name: "exists",
         arity: -2,
-        flags: READONLY | FAST,
-        categories: KEYSPACE,
         keys: Keys::ALL,
         complexity: "O(N) where N is the number of keys",
         summary: "Counts which of the keys exist, a key named twice counting twice.",
@@ -60,13 +62,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::INSPECT],
         split: Split::Sum,
-        ..DEFAULT.read(Returns::Short, Pages::Unread, exists)
+        ..ROW.read(Returns::Short, Pages::Unread, exists)
     },
     Command {
         name: "touch",
         arity: -2,
-        flags: READONLY | FAST,
-        categories: KEYSPACE,
         keys: Keys::ALL,
         since: "3.2.1",
         complexity: "O(N) where N is the number of keys",
@@ -76,18 +76,16 @@ pub(crate) static COMMANDS: &[Command] = &[
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::INSPECT],
         split: Split::Sum,
-        ..DEFAULT.read(Returns::Short, Pages::None, touch)
+        ..ROW.read(Returns::Short, Pages::None, touch)
     },
     Command {
         name: "type",
         arity: 2,
-        flags: READONLY | FAST,
-        categories: KEYSPACE,
         keys: Keys::FIRST,
         summary: "Names the type of a key's value.",
         syntax: "key",
         key_uses: &[key_uses::INSPECT],
-        ..DEFAULT.read(Returns::Short, Pages::Unread, type_of)
+        ..ROW.read(Returns::Short, Pages::Unread, type_of)
     },
 ];
 

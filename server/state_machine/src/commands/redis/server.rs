@@ -18,13 +18,17 @@ const REPLICAOF: Family = Family {
     ..DEFAULT
 };
 
+const ROW: Family = Family {
+    group: Group::Server,
+    ..DEFAULT
+};
+
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "info",
         arity: -1,
         flags: ANYTIME,
         categories: Category::Dangerous as u32,
-        group: Group::Server,
         summary: "Reports on the server, in sections.",
         syntax: "[section [section ...]]",
         tips: &[
@@ -32,34 +36,31 @@ pub(crate) static COMMANDS: &[Command] = &[
             "request_policy:all_shards",
             "response_policy:special",
         ],
-        ..DEFAULT.node(NodeCommand::Info)
+        ..ROW.node(NodeCommand::Info)
     },
     Command {
         name: "module",
         arity: -2,
-        group: Group::Server,
         since: "4.0.0",
         complexity: "Depends on subcommand.",
         summary: "Tells of Redis's modules, which cannot be loaded.",
-        ..DEFAULT.container(MODULE_SUBCOMMANDS)
+        ..ROW.container(MODULE_SUBCOMMANDS)
     },
     Command {
         name: "time",
         flags: FAST | ANYTIME,
-        group: Group::Server,
         since: "2.6.0",
         summary: "Tells the server's time in seconds and microseconds.",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::Time)
+        ..ROW.node(NodeCommand::Time)
     },
     Command {
         name: "lastsave",
         flags: FAST | ANYTIME,
         categories: Category::Admin as u32 | Category::Dangerous as u32,
-        group: Group::Server,
         summary: "Tells when the last checkpoint was written.",
         tips: &["nondeterministic_output"],
-        ..DEFAULT.node(NodeCommand::Lastsave)
+        ..ROW.node(NodeCommand::Lastsave)
     },
     Command {
         name: "save",
@@ -67,26 +68,23 @@ pub(crate) static COMMANDS: &[Command] = &[
             | Flag::Noscript as u64
             | Flag::NoAsyncLoading as u64
             | Flag::NoMulti as u64,
-        group: Group::Server,
         complexity: "O(N) where N is the number of keys",
         summary: "Writes a checkpoint and waits for it.",
-        ..DEFAULT.node(NodeCommand::Save)
+        ..ROW.node(NodeCommand::Save)
     },
     Command {
         name: "bgsave",
         arity: -1,
         flags: Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoAsyncLoading as u64,
-        group: Group::Server,
         summary: "Writes a checkpoint while commands go on.",
         syntax: "[SCHEDULE]",
-        ..DEFAULT.node(NodeCommand::Bgsave)
+        ..ROW.node(NodeCommand::Bgsave)
     },
     Command {
         name: "bgrewriteaof",
         flags: Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoAsyncLoading as u64,
-        group: Group::Server,
         summary: "Shortens the log to what the latest state needs.",
-        ..DEFAULT.node(NodeCommand::Bgrewriteaof)
+        ..ROW.node(NodeCommand::Bgrewriteaof)
     },
     Command {
         name: "sync",
@@ -94,10 +92,9 @@ pub(crate) static COMMANDS: &[Command] = &[
             | Flag::Noscript as u64
             | Flag::NoAsyncLoading as u64
             | Flag::NoMulti as u64,
-        group: Group::Server,
         complexity: "O(N) where N is the number of keys",
         summary: "Sends all keys as an RDB file, and then their changes.",
-        ..DEFAULT.node(NodeCommand::Sync)
+        ..ROW.node(NodeCommand::Sync)
     },
     Command {
         name: "psync",
@@ -106,56 +103,50 @@ pub(crate) static COMMANDS: &[Command] = &[
             | Flag::Noscript as u64
             | Flag::NoAsyncLoading as u64
             | Flag::NoMulti as u64,
-        group: Group::Server,
         since: "2.8.0",
         summary: "Sends a replica the changes since an offset, or all keys first.",
         syntax: "replicationid offset [arg [arg ...]]",
-        ..DEFAULT.node(NodeCommand::Psync)
+        ..ROW.node(NodeCommand::Psync)
     },
     Command {
         name: "replconf",
         arity: -1,
         flags: Flag::AllowBusy as u64 | ADMIN,
-        group: Group::Server,
         since: "3.0.0",
         summary: "Takes what a replica or a backup tool says of itself.",
         syntax: "[name value [name value ...]]",
-        ..DEFAULT.node(NodeCommand::Replconf)
+        ..ROW.node(NodeCommand::Replconf)
     },
     Command {
         name: "shutdown",
         arity: -1,
         flags: Flag::NoMulti as u64 | Flag::AllowBusy as u64 | ADMIN,
-        group: Group::Server,
         summary: "Stops the server.",
         syntax: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
-        ..DEFAULT.node(NodeCommand::Shutdown)
+        ..ROW.node(NodeCommand::Shutdown)
     },
     Command {
         name: "debug",
         arity: -2,
         flags: ADMIN,
-        group: Group::Server,
         complexity: "Depends on subcommand.",
         summary: "Serves tests and developers.",
         syntax: "subcommand [arg [arg ...]]",
-        ..DEFAULT.node(NodeCommand::Debug)
+        ..ROW.node(NodeCommand::Debug)
     },
     Command {
         name: "monitor",
         flags: ADMIN,
-        group: Group::Server,
         summary: "Streams every command that the server runs.",
-        ..DEFAULT.node(NodeCommand::Monitor)
+        ..ROW.node(NodeCommand::Monitor)
     },
     Command {
         name: "role",
         flags: FAST | UNSCRIPTED,
         categories: Category::Admin as u32 | Category::Dangerous as u32,
-        group: Group::Server,
         since: "2.8.12",
         summary: "Tells the node's part in replication.",
-        ..DEFAULT.node(NodeCommand::Role)
+        ..ROW.node(NodeCommand::Role)
     },
     Command {
         name: "replicaof",
@@ -170,11 +161,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "lolwut",
         arity: -1,
         flags: READONLY | FAST,
-        group: Group::Server,
         since: "5.0.0",
         summary: "Shows a picture and the version.",
         syntax: "[VERSION version]",
-        ..DEFAULT.node(NodeCommand::Lolwut)
+        ..ROW.node(NodeCommand::Lolwut)
     },
 ];
 

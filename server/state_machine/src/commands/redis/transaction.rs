@@ -13,8 +13,14 @@ use bailiwick_keyspace::parse_canonical_int;
 
 use crate::commands::flags::{FAST, INTERNAL, READONLY, UNSCRIPTED};
 use crate::commands::{
-    Category, Command, CommandError, DEFAULT, Flag, Group, Keys, NodeCommand, Outcome, Pages,
-    ReadContext, Returns, key_uses,
+    Category, Command, CommandError, DEFAULT, Family, Flag, Group, Keys, NodeCommand, Outcome,
+    Pages, ReadContext, Returns, key_uses,
+};
+
+const ROW: Family = Family {
+    flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
+    group: Group::Transactions,
+    ..DEFAULT
 };
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -23,67 +29,56 @@ pub(crate) static COMMANDS: &[Command] = &[
         arity: -2,
         flags: READONLY | INTERNAL | Flag::NeedsHome as u64,
         keys: Keys::ALL,
-        group: Group::Transactions,
-        ..DEFAULT.read(Returns::Part, Pages::None, watch_states)
+        ..ROW.read(Returns::Part, Pages::None, watch_states)
     },
     Command {
         name: "_copies",
         arity: -1,
         flags: READONLY | INTERNAL,
-        group: Group::Transactions,
-        ..DEFAULT.read(Returns::Part, Pages::None, copies)
+        ..ROW.read(Returns::Part, Pages::None, copies)
     },
     Command {
         name: "multi",
-        flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
-        group: Group::Transactions,
         since: "1.2.0",
         summary: "Begins a transaction: what follows is queued.",
-        ..DEFAULT.node(NodeCommand::Multi)
+        ..ROW.node(NodeCommand::Multi)
     },
     Command {
         name: "exec",
         flags: Flag::SkipSlowlog as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
-        group: Group::Transactions,
         since: "1.2.0",
         complexity: "That of the queued commands",
         summary: "Runs the queued commands as one.",
-        ..DEFAULT.node(NodeCommand::Exec)
+        ..ROW.node(NodeCommand::Exec)
     },
     Command {
         name: "discard",
-        flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
-        group: Group::Transactions,
         since: "2.0.0",
         complexity: "O(N) where N is the number of queued commands",
         summary: "Drops the queued commands.",
-        ..DEFAULT.node(NodeCommand::Discard)
+        ..ROW.node(NodeCommand::Discard)
     },
     Command {
         name: "watch",
         arity: -2,
-        flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
         keys: Keys::ALL,
-        group: Group::Transactions,
         since: "2.2.0",
         complexity: "O(1) for each key",
         summary: "Lets the next EXEC fail if one of the keys changes.",
         syntax: "key [key ...]",
         key_uses: &[key_uses::INSPECT],
-        ..DEFAULT.node(NodeCommand::Watch)
+        ..ROW.node(NodeCommand::Watch)
     },
     Command {
         name: "unwatch",
-        flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
         categories: Category::Transaction as u32,
-        group: Group::Transactions,
         since: "2.2.0",
         summary: "Forgets all watched keys.",
-        ..DEFAULT.node(NodeCommand::Unwatch)
+        ..ROW.node(NodeCommand::Unwatch)
     },
 ];
 
