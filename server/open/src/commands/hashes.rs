@@ -10,8 +10,8 @@ use super::{Outcome, Row};
 use crate::edit::Edit;
 use crate::state::Kind::Hash;
 
-pub(super) const REMOVALS: &[Row] = &[("hdel", Some(Hash), remove)];
 pub(super) const HANDLERS: &[Row] = &[
+    ("hdel", Some(Hash), remove),
     ("hset", None, hset),
     ("hmset", None, hset),
     ("hincrby", None, |edit, args, out| {

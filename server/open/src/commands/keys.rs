@@ -8,8 +8,8 @@ use super::{Outcome, Row};
 use crate::edit::Edit;
 use crate::state::Kind;
 
-pub(super) const REMOVALS: &[Row] = &[("del", None, del)];
 pub(super) const HANDLERS: &[Row] = &[
+    ("del", None, del),
     ("exists", None, exists),
     ("dump", None, super::moves::export),
     ("type", None, type_of),

@@ -89,7 +89,7 @@ pub(crate) enum Plan {
     Restore,
 }
 
-static ROWS: [(Role, &[Row]); 13] = [
+static ROWS: [(Role, &[Row]); 8] = [
     (Role::Ordinary, strings::HANDLERS),
     (Role::Ordinary, keys::HANDLERS),
     (Role::Ordinary, sets::HANDLERS),
@@ -97,11 +97,6 @@ static ROWS: [(Role, &[Row]); 13] = [
     (Role::Ordinary, sorted_sets::HANDLERS),
     (Role::Ordinary, ranges::HANDLERS),
     (Role::Ordinary, versions::HANDLERS),
-    (Role::Removal, strings::REMOVALS),
-    (Role::Removal, keys::REMOVALS),
-    (Role::Removal, sets::REMOVALS),
-    (Role::Removal, hashes::REMOVALS),
-    (Role::Removal, sorted_sets::REMOVALS),
     (Role::ContextRemoval, versions::REMOVALS),
 ];
 
@@ -121,6 +116,8 @@ static SUPPORT: LazyLock<Vec<Support>> = LazyLock::new(|| {
     for (role, rows) in ROWS {
         for row in rows {
             let known = find(row.0);
+            let is_removal = role == Role::Ordinary && known.only_removes();
+            let role = if is_removal { Role::Removal } else { role };
             all[known.id()].single = Some(Command::new(*row, role, known.is_write()));
         }
     }

@@ -7,8 +7,8 @@ use super::{Outcome, Row};
 use crate::edit::Edit;
 use crate::state::Kind::Set;
 
-pub(super) const REMOVALS: &[Row] = &[("srem", Some(Set), remove)];
 pub(super) const HANDLERS: &[Row] = &[
+    ("srem", Some(Set), remove),
     ("sadd", Some(Set), sadd),
     ("smembers", Some(Set), smembers),
     ("sismember", Some(Set), contains),

@@ -12,8 +12,8 @@ use crate::state::Kind::{self, SortedSet};
 pub(super) const ZSET: Option<Kind> = Some(SortedSet);
 const NOT_A_NUMBER: Refusal = Refusal::new("ERR resulting score is not a number (NaN)");
 
-pub(super) const REMOVALS: &[Row] = &[("zrem", ZSET, remove)];
 pub(super) const HANDLERS: &[Row] = &[
+    ("zrem", ZSET, remove),
     ("zadd", None, zadd),
     ("zincrby", None, zincrby),
     ("zscore", ZSET, zscore),

@@ -15,8 +15,8 @@ use crate::state::{Kind, Slot, Value, WHOLE};
 
 const STRING: Option<Kind> = Some(Kind::String);
 
-pub(super) const REMOVALS: &[Row] = &[("getdel", STRING, getdel)];
 pub(super) const HANDLERS: &[Row] = &[
+    ("getdel", STRING, getdel),
     ("set", None, set),
     ("get", STRING, |edit, _, out| get(edit, WHOLE, out)),
     ("incr", STRING, |edit, _, out| add(edit, WHOLE, 1, out)),
