@@ -198,6 +198,12 @@ fn streams_are_read_at_once_or_not_at_all(world: &World) {
         claimed.starts_with("*1|*2|$4|us:s|*1|*4|$3|4-0"),
         "{claimed}"
     );
+    for node in [1, 3] {
+        let claim = "XREADGROUP GROUP g e BLOCK 0 CLAIM 9000000 STREAMS eu:s us:s > >";
+        let mut claimer = waiting(world, node, claim);
+        assert_eq!(other.call("XNACK us:s g FAIL IDS 1 4-0"), ":1");
+        assert!(claimer.read().starts_with("*1|*2|$4|us:s|*1|*4|$3|4-0"));
+    }
     assert_eq!(other.call("XGROUP DESTROY us:s g"), ":1");
     assert!(consumers[1].read().starts_with("-NOGROUP"));
 }

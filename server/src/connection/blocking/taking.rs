@@ -99,7 +99,8 @@ impl Taking {
 
     /// The name of the line in which it waits for a source.
     pub(super) fn line_of(&self, sources: &Sources<'_>, number: usize) -> LineName {
-        Arc::new((self.database, sources.supplied(number).map(Box::from)))
+        let words = sources.awaited(number, self.worker.node.core.lasting_level());
+        Arc::new((self.database, words.map(Box::from)))
     }
 
     /// Returns the reply, or `None` if there is nothing. A request that will wait leaves elements to

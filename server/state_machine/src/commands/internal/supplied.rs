@@ -214,3 +214,36 @@ fn waits(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
     out.integer(ctx.waiters.get(waiter_id(args)?).is_some().into());
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_ids::Level;
+
+    use crate::commands::testing::{Fixture, run, with_args};
+    use crate::commands::{Sources, lookup};
+
+    #[test]
+    fn an_entry_that_was_given_back_supplies_only_consumers_that_claim() {
+        let awaited = |options: &str, level| {
+            let line = format!("XREADGROUP GROUP g c BLOCK 0 {options} STREAMS s >");
+            with_args(&line, |args| {
+                let sources = Sources::of(&lookup(args).unwrap(), args, 0).unwrap();
+                String::from_utf8(sources.awaited(0, level).join(&b' ')).unwrap()
+            })
+        };
+        let (claims, waits) = (awaited("CLAIM 900", Level::V9), awaited("", Level::V9));
+        assert_eq!(awaited("CLAIM 900", Level::V8), waits);
+        let mut fixture = Fixture::default();
+        for (line, for_claims, for_others) in [
+            ("XGROUP CREATE s g 0 MKSTREAM", "nil", "nil"),
+            ("XADD s 1-1 a b", "1", "1"),
+            ("XREADGROUP GROUP g first STREAMS s >", "nil", "nil"),
+            ("XNACK s g FAIL IDS 1 1-1", "1", "nil"),
+            ("XDEL s 1-1", "nil", "nil"),
+        ] {
+            run(&mut fixture, line);
+            assert_eq!(run(&mut fixture, &claims), for_claims, "{line}");
+            assert_eq!(run(&mut fixture, &waits), for_others, "{line}");
+        }
+    }
+}
