@@ -351,6 +351,35 @@ fn loading_is_told_to_clients_until_it_is_over() {
 }
 
 #[test]
+fn whatever_only_removes_works_on_a_full_disk() {
+    let server = Launch::unsynced().unwrap().start().unwrap();
+    let client = &mut server.lines();
+    for line in [
+        "XADD x 1-1 a b",
+        "XGROUP CREATE x g 0",
+        "XREADGROUP GROUP g c STREAMS x >",
+        "JSON.SET j $ [[1,2],2,3]",
+        "CF.ADD f a",
+        "CONFIG SET disk-reserve 900000gb",
+    ] {
+        assert!(!client.call(line).starts_with('-'), "{line}");
+    }
+    let is_full = || client.call("SET a 1").starts_with("-MISCONF");
+    wait_until("writes are refused", is_full).unwrap();
+    for (line, reply) in [
+        ("XACK x g 1-1", ":1"),
+        ("XGROUP DELCONSUMER x g c", ":0"),
+        ("XGROUP DESTROY x g", ":1"),
+        ("JSON.ARRPOP j $[0]", "*1|$1|2"),
+        ("JSON.DEL j $[1]", ":1"),
+        ("JSON.CLEAR j", ":1"),
+        ("CF.DEL f a", ":1"),
+    ] {
+        assert_eq!(client.call(line), reply, "{line}");
+    }
+}
+
+#[test]
 fn a_full_disk_refuses_writes_until_there_is_room_and_reads_go_on() {
     let holder = directory().unwrap();
     let mount = holder.path().join("disk");
