@@ -321,7 +321,8 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::Replicaof => replicaof::replicaof(context),
         C::Role => info::replication::role(context),
         C::Lolwut => server::lolwut(context),
-        C::ScriptKill => server::script_kill(context),
+        C::ScriptKill => server::script_kill(context, false),
+        C::FunctionKill => server::script_kill(context, true),
         C::Pfselftest => context.blocking(self_test_sketches),
         C::Help => docs::help(context),
     }

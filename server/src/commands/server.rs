@@ -268,8 +268,7 @@ pub(super) fn lolwut(context: &mut NodeContext<'_>) -> NodeOutcome {
 
 /// SCRIPT KILL and FUNCTION KILL: ends the running scripts of this node that may be ended, in any
 /// group.
-pub(super) fn script_kill(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let functions = context.command.parent == "function";
+pub(super) fn script_kill(context: &mut NodeContext<'_>, functions: bool) -> NodeOutcome {
     let group_replicas = context.node.core.group_replicas.all();
     let kills: Vec<Kill> = group_replicas
         .values()

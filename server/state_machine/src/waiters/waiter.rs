@@ -5,7 +5,6 @@ use bailiwick_keyspace::Entry;
 use bytes::Bytes;
 
 use crate::author::Author;
-use crate::commands::{Flag, find};
 
 /// Identifies a waiter by its client's node, the node's incarnation, and a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -142,7 +141,9 @@ impl Waiter {
     /// The source and the destination, if the request moves an element.
     pub(super) fn moves(&self) -> Option<(&[u8], &[u8])> {
         let request = self.request();
-        let moves = find(request.get(0)?)?.has(Flag::Moves);
+        let name = request.get(0)?;
+        let moves =
+            name.eq_ignore_ascii_case(b"blmove") || name.eq_ignore_ascii_case(b"brpoplpush");
         request.get(1).zip(request.get(2)).filter(|_| moves)
     }
 

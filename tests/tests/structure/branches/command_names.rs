@@ -9,15 +9,12 @@ use crate::tokens::{Kind, Token};
 
 const READS_MASTER: &str = "It reads the stream of a Redis master, whose commands are Redis's.";
 const OWN_ORDERS: &str = "It looks at an order of a move that this node is about to send.";
+const OWN_REQUESTS: &str = "It looks at a request that it has just made.";
 
 pub(super) const EXCEPTIONS: &[Exception] = &[
     ("server/control/src/handoff/batch.rs", OWN_ORDERS),
     ("server/control/src/handoff/job.rs", OWN_ORDERS),
     ("server/control/src/handoff/order.rs", OWN_ORDERS),
-    (
-        "server/group/src/group/order/member/forwarding.rs",
-        "A bug that tests inject answers `SET` early.",
-    ),
     (
         "server/open/src/commands/unsupported.rs",
         "It only chooses the explanation of a refusal, and has a general one.",
@@ -30,6 +27,50 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
     (
         "server/src/sentinel_port/session.rs",
         "A Sentinel has commands of its own, which are in no table.",
+    ),
+    (
+        "server/state_machine/src/acl/selector.rs",
+        "The rules of users name commands.",
+    ),
+    (
+        "server/state_machine/src/commands/internal/cross_group/rehearsal/asking.rs",
+        OWN_REQUESTS,
+    ),
+    (
+        "server/state_machine/src/commands/internal/cross_group/rehearsal/guesses.rs",
+        "A wrong guess of a reply only costs another round.",
+    ),
+    (
+        "server/state_machine/src/commands/internal/cross_group/rehearsal/mod.rs",
+        OWN_REQUESTS,
+    ),
+    (
+        "server/state_machine/src/commands/internal/feeds/marks.rs",
+        "These are the names of events in a feed.",
+    ),
+    (
+        "server/state_machine/src/commands/internal/follow.rs",
+        READS_MASTER,
+    ),
+    (
+        "server/state_machine/src/commands/internal/steps.rs",
+        "Which steps a carrier takes is part of the format of entries.",
+    ),
+    (
+        "server/state_machine/src/commands/redis/script/answers.rs",
+        "It searches the text of scripts. A test compares its list with the table.",
+    ),
+    (
+        "server/state_machine/src/commands/redis/script/released.rs",
+        "It records what released builds did, which never changes.",
+    ),
+    (
+        "server/state_machine/src/commands/table/docs/syntax.rs",
+        "It only refines the types of arguments in `COMMAND DOCS`.",
+    ),
+    (
+        "server/state_machine/src/waiters/waiter.rs",
+        "The table uses waiters, so they cannot use the table.",
     ),
     (
         "server/src/worker/blocking_lanes.rs",

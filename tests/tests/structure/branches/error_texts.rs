@@ -3,10 +3,16 @@
 use super::find::{Branch, Form, branches, words};
 use super::{Exception, SOURCES, Source, check};
 
-pub(super) const EXCEPTIONS: &[Exception] = &[(
-    "server/src/status/problems/reachability.rs",
-    "The planner's reason comes as text, and only decides whether a problem is shown twice.",
-)];
+pub(super) const EXCEPTIONS: &[Exception] = &[
+    (
+        "server/src/status/problems/reachability.rs",
+        "The planner's reason comes as text, and only decides whether a problem is shown twice.",
+    ),
+    (
+        "server/state_machine/src/commands/internal/cross_group/joint/source.rs",
+        "It compares a reply with the very constant from which it was written.",
+    ),
+];
 
 /// The module that interprets errors. Its `match` has the codes.
 const HOME: &str = "frame/src/error_code";

@@ -40,7 +40,7 @@ use bailiwick_keyspace::{Fullness, Keyspace, Layout, SlotRange, Visibility};
 
 use super::spread::{self, drop_staged};
 use crate::commands::effects::MoveAttempt;
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, UNSYNCED, WRITE};
+use crate::commands::flags::{INTERNAL, KEEPS_KEYS, OWNERSHIP, UNSYNCED, WRITE};
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
     Change, Command, CommandError, DEFAULT, Family, Flag, Group, Outcome, Pages, Returns,
@@ -52,78 +52,73 @@ const ROW: Family = Family {
     group: Group::Cluster,
     ..DEFAULT
 };
+/// A step that changes who owns keys, but no key that the group shows.
+const ORDER: Family = Family {
+    flags: ROW.flags | KEEPS_KEYS | OWNERSHIP,
+    ..ROW
+};
 
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_group",
         arity: -3,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Any, Returns::Short, Pages::None, group)
+        ..ORDER.write(Change::Any, Returns::Short, Pages::None, group)
     },
     Command {
         name: "_members",
         arity: -4,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Any, Returns::Short, Pages::None, members)
+        ..ORDER.write(Change::Any, Returns::Short, Pages::None, members)
     },
     Command {
         name: "_founded",
         arity: 1,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Any, Returns::Short, Pages::None, founded)
+        ..ORDER.write(Change::Any, Returns::Short, Pages::None, founded)
     },
     Command {
         name: "_delegate",
         arity: 3,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, delegate)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, delegate)
     },
     Command {
         name: "_move",
         arity: 3,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, relocate)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, relocate)
     },
     Command {
         name: "_drop",
         arity: 2,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, drop_prefix)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, drop_prefix)
     },
     Command {
         name: "_settle",
         arity: 4,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, settle)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, settle)
     },
     Command {
         name: "_leave",
         arity: 4,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, leave)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, leave)
     },
     Command {
         name: "_freeze",
         arity: -3,
-        flags: ROW.flags | Flag::Surrenders as u64,
+        flags: ROW.flags | Flag::Surrenders as u64 | OWNERSHIP,
         ..ROW.write(Change::Removes, Returns::Short, Pages::None, freeze)
     },
     Command {
         name: "_thaw",
         arity: -3,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, thaw)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, thaw)
     },
     Command {
         name: "_depart",
         arity: 4,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, depart)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, depart)
     },
     Command {
         name: "_reclaim",
         arity: 7,
-        flags: WRITE | INTERNAL | Flag::Level6 as u64,
+        flags: WRITE | INTERNAL | Flag::Level6 as u64 | OWNERSHIP,
         ..ROW.write(Change::Any, Returns::Short, Pages::None, reclaim)
     },
     Command {
@@ -141,20 +136,18 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_commit",
         arity: -7,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, commit)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, commit)
     },
     Command {
         name: "_receive",
         arity: -9,
-        flags: WRITE | INTERNAL | Flag::Level7 as u64,
+        flags: WRITE | INTERNAL | Flag::Level7 as u64 | OWNERSHIP,
         ..ROW.write(Change::Any, Returns::Short, Pages::None, receive)
     },
     Command {
         name: "_abort",
         arity: 4,
-        flags: ROW.flags | KEEPS_KEYS,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, abort)
+        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, abort)
     },
 ];
 

@@ -14,7 +14,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use super::authority::{MALFORMED, apply_effect, carry_out, drain_locks, group_at, number};
 use super::placement::row;
 use super::spread;
-use crate::commands::flags::{KEEPS_KEYS, LEVEL_8};
+use crate::commands::flags::{KEEPS_KEYS, LEVEL_8, OWNERSHIP};
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
     Change, Command, DEFAULT, Flag, Outcome, Pages, ReadContext, ReadHandler, Returns, WriteContext,
@@ -49,12 +49,12 @@ pub(crate) static COMMANDS: &[Command] = &[
     // prefix -> the stage of its family, `none`, or an error if it could not have any.
     read("_family", 2, family),
     // For the home: child epoch policies -> OK.
-    row("_adopt", 4, Change::Any, 0, adopt),
+    row("_adopt", 4, Change::Any, OWNERSHIP, adopt),
     // child epoch -> 1 if it is still served. Otherwise the fencing counter as a simple string, or 0
     // below level 8.
-    row("_releasechild", 3, Change::Any, 0, release),
+    row("_releasechild", 3, Change::Any, OWNERSHIP, release),
     // child epoch -> OK. It was reclaimed, and its keys are dropped.
-    row("_yieldchild", 3, Change::Any, 0, yield_child),
+    row("_yieldchild", 3, Change::Any, OWNERSHIP, yield_child),
     // head floor -> 1 if there is more to forget, else 0.
     row("_floor", 3, Change::Removes, KEEPS_KEYS, floor),
 ];

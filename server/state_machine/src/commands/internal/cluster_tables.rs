@@ -8,7 +8,7 @@ use bailiwick_ids::Feature;
 use bytes::Bytes;
 
 use super::placement::row;
-use crate::commands::flags::KEEPS_KEYS;
+use crate::commands::flags::{KEEPS_KEYS, OWNERSHIP};
 use crate::commands::{
     Change, Command, CommandError, DEFAULT, Flag, Outcome, Pages, Returns, WriteContext, parse,
 };
@@ -39,9 +39,15 @@ pub(crate) static COMMANDS: &[Command] = &[
         )
     },
     // The same for policies.
-    row("_setpolicies", 3, Change::Any, 0, set_policies),
+    row("_setpolicies", 3, Change::Any, OWNERSHIP, set_policies),
     // version policies -> OK. Any group takes them, unless it has newer ones.
-    row("_copypolicies", 3, Change::Removes, 0, copy_policies),
+    row(
+        "_copypolicies",
+        3,
+        Change::Removes,
+        OWNERSHIP,
+        copy_policies,
+    ),
 ];
 
 fn set_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

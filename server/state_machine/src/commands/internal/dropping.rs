@@ -5,7 +5,7 @@ use bailiwick_ids::GroupId;
 use bailiwick_keyspace::codec::put_varint;
 
 use super::authority::number;
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, READONLY, WRITE};
+use crate::commands::flags::{INTERNAL, KEEPS_KEYS, OWNERSHIP, READONLY, WRITE};
 use crate::commands::{
     Change, Command, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns, WriteContext,
 };
@@ -33,14 +33,14 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_cordon",
         arity: 3,
-        flags: WRITES | KEEPS_KEYS,
+        flags: WRITES | KEEPS_KEYS | OWNERSHIP,
         ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, cordon)
     },
     // group stamp last-group -> OK, from the root group.
     Command {
         name: "_dropgroup",
         arity: 4,
-        flags: WRITES | KEEPS_KEYS,
+        flags: WRITES | KEEPS_KEYS | OWNERSHIP,
         ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, drop_group)
     },
 ];

@@ -4,7 +4,7 @@ use bailiwick_authority::authority::GroupRecord;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::NodeId;
 
-use crate::commands::flags::KEEPS_KEYS;
+use crate::commands::flags::{KEEPS_KEYS, OWNERSHIP};
 use crate::commands::{
     Change, Command, CommandError, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns,
     WriteContext, parse,
@@ -17,14 +17,14 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_nodejoin",
         arity: 3,
-        flags: FLAGS | KEEPS_KEYS,
+        flags: FLAGS | KEEPS_KEYS | OWNERSHIP,
         ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, join)
     },
     // number -> OK, or the number of a group of which the node is a member.
     Command {
         name: "_nodeforget",
         arity: 2,
-        flags: FLAGS | KEEPS_KEYS,
+        flags: FLAGS | KEEPS_KEYS | OWNERSHIP,
         ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, forget)
     },
     // number -> 1 if the node is a member of this group, which may be any; otherwise 0.

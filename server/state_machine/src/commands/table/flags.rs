@@ -83,6 +83,8 @@ pub enum Flag {
     BringsKeys = 1 << 45,
     /// Removes a blocked client, whom later pushes must not serve.
     EndsWait = 1 << 46,
+    /// May change which keys the group has, or under which rules.
+    ChangesOwnership = 1 << 47,
 }
 
 pub(crate) const WRITE: u64 = Flag::Write as u64;
@@ -106,6 +108,7 @@ pub(crate) const REPEATS_VALUES: u64 = Flag::RepeatsValues as u64;
 pub(crate) const WALKS: u64 = Flag::Walks as u64;
 pub(crate) const NAMES_FIELDS: u64 = Flag::NamesFields as u64;
 pub(crate) const KEEPS_KEYS: u64 = Flag::KeepsKeys as u64;
+pub(crate) const OWNERSHIP: u64 = Flag::ChangesOwnership as u64;
 pub(crate) const UNSYNCED: u64 = Flag::Unsynced as u64;
 pub(crate) const ORDERED: u64 = Flag::Ordered as u64;
 pub(crate) const FOR_CLIENT: u64 = Flag::ForClient as u64;

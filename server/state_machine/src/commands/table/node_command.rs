@@ -173,6 +173,7 @@ pub enum NodeCommand {
     Role,
     Lolwut,
     ScriptKill,
+    FunctionKill,
     Pfselftest,
     /// HELP of any container.
     Help,

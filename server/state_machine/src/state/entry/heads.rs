@@ -1,11 +1,15 @@
 //! Decoding of the heads of entries and proposals, for those who need not look at the items.
 
+use std::cmp::Reverse;
+use std::sync::LazyLock;
+
 use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::{DecodeError, Reader};
 
 use super::{
     ENTRY_VERSION, EntryHead, MAX_PENDING_PROPOSALS, MOMENT, Origin, PROPOSAL_HEAD_BYTES, SEAL,
 };
+use crate::commands::{self, Flag};
 
 /// The last version without floors and lengths.
 pub(super) const VERSION_1: u8 = 1;
@@ -111,52 +115,33 @@ pub fn is_seal(entry: &[u8]) -> bool {
     entry.first() > Some(&VERSION_1) && first_item == Some(&SEAL)
 }
 
-/// Commands by which groups transfer prefixes to each other.
-const ORDERS: &[&[u8]] = &[
-    b"_ABORT",
-    b"_ADOPT",
-    b"_COMMIT",
-    b"_COPYPOLICIES",
-    b"_CORDON",
-    b"_DELEGATE",
-    b"_DEPART",
-    b"_DROP",
-    b"_FOUNDED",
-    b"_FREEZE",
-    b"_GROUP",
-    b"_LEAVE",
-    b"_MEMBERS",
-    b"_MOVE",
-    b"_NODEFORGET",
-    b"_NODEJOIN",
-    b"_RECEIVE",
-    b"_RECLAIM",
-    b"_RELEASECHILD",
-    b"_SETPOLICIES",
-    b"_SETTLE",
-    b"_THAW",
-    b"_YIELDCHILD",
-];
-
-/// Commands by which the owner of a parent keeps its records of children. None takes a key away or
-/// brings one, and every first write of a child waits for them.
-const CHILD_RECORDS: &[&[u8]] = &[b"_CLAIM", b"_ENDCHILD", b"_SETTLECHILD", b"_VACATE"];
-
 /// Whether this entry may change which keys the group has, or under which rules. May be true for
 /// other entries as well.
 #[must_use]
 pub fn may_move_keys(entry: &[u8]) -> bool {
-    names_in(entry).any(|it| begins_with_any(it, ORDERS) && !begins_with_any(it, CHILD_RECORDS))
+    // The longest come first, since one name may begin with another.
+    static NAMES: LazyLock<Vec<(String, bool)>> = LazyLock::new(|| {
+        let internal = (0..commands::count())
+            .map(commands::by_id)
+            .filter(|it| it.has(Flag::Internal));
+        let mut names = Vec::from_iter(
+            internal.map(|it| (it.name.to_ascii_uppercase(), it.has(Flag::ChangesOwnership))),
+        );
+        let orders = Vec::from_iter(names.iter().filter(|it| it.1).map(|it| it.0.clone()));
+        names.retain(|it| orders.iter().any(|order| it.0.starts_with(order)));
+        names.sort_by_key(|it| Reverse(it.0.len()));
+        names
+    });
+    names_in(entry).any(|rest| {
+        let found = NAMES.iter().find(|it| rest.starts_with(it.0.as_bytes()));
+        found.is_some_and(|it| it.1)
+    })
 }
 
 /// The rest of an entry from each place at which the name of an internal command may begin.
 fn names_in(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
     let rests = memchr::memchr_iter(b'_', entry).map(|at| &entry[at..]);
     rests.filter(|rest| rest.get(1).is_some_and(u8::is_ascii_uppercase))
-}
-
-fn begins_with_any(rest: &[u8], names: &[&[u8]]) -> bool {
-    names.iter().any(|name| rest.starts_with(name))
 }
 
 pub(super) fn entry_head(reader: &mut Reader<'_>) -> Result<(u8, EntryHead), DecodeError> {

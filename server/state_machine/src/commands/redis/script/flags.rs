@@ -24,17 +24,17 @@ pub(super) fn check_memory(flags: Option<u32>, is_short: bool) -> Result<(), Com
 
 /// A text split into shebang and body. The body keeps the line break, so that line numbers stay
 /// correct.
-pub(super) struct Split<'a> {
+pub(super) struct ScriptParts<'a> {
     pub(super) words: Vec<&'a [u8]>,
     pub(super) body: &'a [u8],
 }
 
 /// Takes the first line off a text that begins with `#!`; `None` if it has no second one.
-fn split(text: &[u8]) -> Option<Split<'_>> {
+fn split(text: &[u8]) -> Option<ScriptParts<'_>> {
     let end = text.iter().position(|byte| *byte == b'\n')?;
     let (line, body) = text.split_at(end);
     let words = line.split(u8::is_ascii_whitespace);
-    Some(Split {
+    Some(ScriptParts {
         words: words.filter(|word| !word.is_empty()).collect(),
         body,
     })

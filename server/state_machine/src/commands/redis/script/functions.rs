@@ -120,7 +120,7 @@ static SUBCOMMANDS: &[Command] = &[
         flags: Flag::Noscript as u64 | Flag::AllowBusy as u64,
         summary: "Ends the function that runs, if it only reads.",
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
-        ..SUB.node(NodeCommand::ScriptKill)
+        ..SUB.node(NodeCommand::FunctionKill)
     },
     Command {
         name: "list",

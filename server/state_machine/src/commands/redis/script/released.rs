@@ -69,7 +69,7 @@ pub(super) fn lacks(args: Args<'_>, level: Level) -> bool {
     let has_flag = || {
         args.get(0)
             .and_then(find)
-            .is_some_and(|it| it.since() > Level::FIRST)
+            .is_some_and(|it| it.since() > level)
     };
     level.lacks(Feature::LEVEL_6_COMMANDS) && (has_flag() || ADDED.iter().any(is_named))
         || level.lacks(Feature::LEVEL_7_COMMANDS) && ADDED_IN_7.iter().any(is_named)
