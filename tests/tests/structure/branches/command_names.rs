@@ -155,7 +155,11 @@ impl Table {
             };
             match &token.kind {
                 Kind::Group(bracket, inner) => {
-                    let is_in_call = *bracket == '(' && is_element(&tokens[..at]);
+                    let before = &tokens[..at];
+                    let is_step = before
+                        .last()
+                        .is_some_and(|it| it.is("step") || it.is("query"));
+                    let is_in_call = *bracket == '(' && (is_step || is_element(before));
                     self.add_rows(
                         module,
                         inner,

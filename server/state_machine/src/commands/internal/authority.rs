@@ -40,11 +40,11 @@ use bailiwick_keyspace::{Fullness, Keyspace, Layout, SlotRange, Visibility};
 
 use super::spread::{self, drop_staged};
 use crate::commands::effects::MoveAttempt;
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, OWNERSHIP, UNSYNCED, WRITE};
+use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_6, LEVEL_7, OWNERSHIP, UNSYNCED, WRITE};
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
-    Change, Command, CommandError, DEFAULT, Family, Flag, Group, Outcome, Pages, Returns,
-    WriteContext, WriteHandler,
+    Change, Command, CommandError, DEFAULT, Family, Flag, Group, Outcome, WriteContext,
+    WriteHandler,
 };
 
 const ROW: Family = Family {
@@ -59,96 +59,28 @@ const ORDER: Family = Family {
 };
 
 pub(crate) static COMMANDS: &[Command] = &[
-    Command {
-        name: "_group",
-        arity: -3,
-        ..ORDER.write(Change::Any, Returns::Short, Pages::None, group)
-    },
-    Command {
-        name: "_members",
-        arity: -4,
-        ..ORDER.write(Change::Any, Returns::Short, Pages::None, members)
-    },
-    Command {
-        name: "_founded",
-        arity: 1,
-        ..ORDER.write(Change::Any, Returns::Short, Pages::None, founded)
-    },
-    Command {
-        name: "_delegate",
-        arity: 3,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, delegate)
-    },
-    Command {
-        name: "_move",
-        arity: 3,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, relocate)
-    },
-    Command {
-        name: "_drop",
-        arity: 2,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, drop_prefix)
-    },
-    Command {
-        name: "_settle",
-        arity: 4,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, settle)
-    },
-    Command {
-        name: "_leave",
-        arity: 4,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, leave)
-    },
-    Command {
-        name: "_freeze",
-        arity: -3,
-        flags: ROW.flags | Flag::Surrenders as u64 | OWNERSHIP,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::None, freeze)
-    },
-    Command {
-        name: "_thaw",
-        arity: -3,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, thaw)
-    },
-    Command {
-        name: "_depart",
-        arity: 4,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, depart)
-    },
-    Command {
-        name: "_reclaim",
-        arity: 7,
-        flags: WRITE | INTERNAL | Flag::Level6 as u64 | OWNERSHIP,
-        ..ROW.write(Change::Any, Returns::Short, Pages::None, reclaim)
-    },
-    Command {
-        name: "_arrive",
-        arity: 5,
-        flags: ROW.flags | KEEPS_KEYS | Flag::BringsKeys as u64,
-        ..ROW.write(Change::Any, Returns::Short, Pages::None, arrive)
-    },
-    Command {
-        name: "_import",
-        arity: 6,
-        flags: ROW.flags | KEEPS_KEYS | UNSYNCED | Flag::BringsKeys as u64,
-        ..ROW.write(Change::Any, Returns::Short, Pages::None, import)
-    },
-    Command {
-        name: "_commit",
-        arity: -7,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, commit)
-    },
-    Command {
-        name: "_receive",
-        arity: -9,
-        flags: WRITE | INTERNAL | Flag::Level7 as u64 | OWNERSHIP,
-        ..ROW.write(Change::Any, Returns::Short, Pages::None, receive)
-    },
-    Command {
-        name: "_abort",
-        arity: 4,
-        ..ORDER.write(Change::Removes, Returns::Short, Pages::None, abort)
-    },
+    ORDER.step("_group", -3, Change::Any, group),
+    ORDER.step("_members", -4, Change::Any, members),
+    ORDER.step("_founded", 1, Change::Any, founded),
+    ORDER.step("_delegate", 3, Change::Removes, delegate),
+    ORDER.step("_move", 3, Change::Removes, relocate),
+    ORDER.step("_drop", 2, Change::Removes, drop_prefix),
+    ORDER.step("_settle", 4, Change::Removes, settle),
+    ORDER.step("_leave", 4, Change::Removes, leave),
+    ROW.with(Flag::Surrenders as u64 | OWNERSHIP)
+        .step("_freeze", -3, Change::Removes, freeze),
+    ORDER.step("_thaw", -3, Change::Removes, thaw),
+    ORDER.step("_depart", 4, Change::Removes, depart),
+    ROW.with(LEVEL_6 | OWNERSHIP)
+        .step("_reclaim", 7, Change::Any, reclaim),
+    ROW.with(KEEPS_KEYS | Flag::BringsKeys as u64)
+        .step("_arrive", 5, Change::Any, arrive),
+    ROW.with(KEEPS_KEYS | UNSYNCED | Flag::BringsKeys as u64)
+        .step("_import", 6, Change::Any, import),
+    ORDER.step("_commit", -7, Change::Removes, commit),
+    ROW.with(LEVEL_7 | OWNERSHIP)
+        .step("_receive", -9, Change::Any, receive),
+    ORDER.step("_abort", 4, Change::Removes, abort),
 ];
 
 fn group(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

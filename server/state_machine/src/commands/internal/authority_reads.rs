@@ -3,45 +3,24 @@
 use bailiwick_authority::authority::{Holdings, NotServed, Refusal, Status};
 use bailiwick_frame::{Args, Encoder};
 
-use crate::commands::flags::{FOR_CLIENT, INTERNAL, LEVEL_6, LEVEL_8, READONLY};
-use crate::commands::{
-    Command, CommandError, DEFAULT, Flag, Outcome, Pages, ReadContext, ReadHandler, Returns,
-};
+use crate::commands::flags::{FOR_CLIENT, LEVEL_6, LEVEL_7, LEVEL_8};
+use crate::commands::{Command, CommandError, DEFAULT, Outcome, ReadContext};
 
 pub(crate) static COMMANDS: &[Command] = &[
     // prefix -> the epoch at which the group serves it; 0 if it does not, or an error if it has
     // cordoned itself off and so will not.
-    row("_owns", owns),
+    DEFAULT.query("_owns", 2, owns),
     // prefix -> a line that `Status` parses.
-    row("_status", status),
+    DEFAULT.query("_status", 2, status),
     // prefix -> everything that the group knows about it and those below it, as `Holdings`.
-    Command {
-        flags: INTERNAL | READONLY | LEVEL_6 | FOR_CLIENT,
-        ..row("_held", held)
-    },
+    DEFAULT.with(LEVEL_6 | FOR_CLIENT).query("_held", 2, held),
     // name -> the number of the group with this name, for the root group; -1 if there is none.
-    row("_named", named),
+    DEFAULT.query("_named", 2, named),
     // -> the group's steady time, clock offset and fencing counter, separated by spaces.
-    Command {
-        arity: 1,
-        flags: INTERNAL | READONLY | LEVEL_8,
-        ..row("_clock", clock)
-    },
+    DEFAULT.with(LEVEL_8).query("_clock", 1, clock),
     // reason -> nothing: it stands in the log for a request that was not served for this reason.
-    Command {
-        flags: INTERNAL | READONLY | Flag::Level7 as u64,
-        ..row("_unserved", unserved)
-    },
+    DEFAULT.with(LEVEL_7).query("_unserved", 2, unserved),
 ];
-
-const fn row(name: &'static str, handler: ReadHandler) -> Command {
-    Command {
-        name,
-        arity: 2,
-        flags: INTERNAL | READONLY,
-        ..DEFAULT.read(Returns::Part, Pages::None, handler)
-    }
-}
 
 fn owns(context: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let owned = context

@@ -12,13 +12,11 @@ use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::authority::{MALFORMED, apply_effect, carry_out, drain_locks, group_at, number};
-use super::placement::row;
+use super::placement::PLACING;
 use super::spread;
 use crate::commands::flags::{KEEPS_KEYS, LEVEL_8, OWNERSHIP};
 use crate::commands::key_change::ChangeKind;
-use crate::commands::{
-    Change, Command, DEFAULT, Flag, Outcome, Pages, ReadContext, ReadHandler, Returns, WriteContext,
-};
+use crate::commands::{Change, Command, Outcome, ReadContext, WriteContext};
 
 /// Maximum number of departed children that one entry forgets.
 const FORGOTTEN_AT_ONCE: usize = 4096;
@@ -27,46 +25,49 @@ pub(crate) static COMMANDS: &[Command] = &[
     // For the owner of the parent: prefix version delimiter -> OK. An empty delimiter ends the rule.
     Command {
         group: crate::commands::Group::Cluster,
-        ..row("_each", 4, Change::Removes, KEEPS_KEYS, each)
+        ..PLACING
+            .with(KEEPS_KEYS)
+            .step("_each", 4, Change::Removes, each)
     },
     // prefix keys -> OK. Gives children to about so many keys from before the rule, or ends a
     // family that has gathered its children.
-    row("_divide", 3, Change::Any, KEEPS_KEYS, divide),
+    PLACING
+        .with(KEEPS_KEYS)
+        .step("_divide", 3, Change::Any, divide),
     // child group policies -> its home. The group was chosen by this version of the policies.
-    row("_claim", 4, Change::Any, 0, claim),
+    PLACING.step("_claim", 4, Change::Any, claim),
     // child -> its home: `none`, `group`, or `group epoch policies` if it has yet to be adopted.
-    read("_homeof", 2, home_of),
+    PLACING.query("_homeof", 2, home_of),
     // child epoch -> OK.
-    row("_vacate", 3, Change::Any, 0, vacate),
+    PLACING.step("_vacate", 3, Change::Any, vacate),
     // child epoch is-served -> OK.
-    row("_settlechild", 4, Change::Any, 0, settle),
+    PLACING.step("_settlechild", 4, Change::Any, settle),
     // child epoch fence -> OK. Settles a child that its home has released with this fencing counter.
-    row("_endchild", 4, Change::Any, LEVEL_8, end),
+    PLACING.with(LEVEL_8).step("_endchild", 4, Change::Any, end),
     // head group -> the floor.
-    read("_floorof", 3, floor_of),
+    PLACING.query("_floorof", 3, floor_of),
     // head first count -> (child | epoch | group)*.
-    read("_children", 4, children),
+    PLACING.query("_children", 4, children),
     // prefix -> the stage of its family, `none`, or an error if it could not have any.
-    read("_family", 2, family),
+    PLACING.query("_family", 2, family),
     // For the home: child epoch policies -> OK.
-    row("_adopt", 4, Change::Any, OWNERSHIP, adopt),
+    PLACING
+        .with(OWNERSHIP)
+        .step("_adopt", 4, Change::Any, adopt),
     // child epoch -> 1 if it is still served. Otherwise the fencing counter as a simple string, or 0
     // below level 8.
-    row("_releasechild", 3, Change::Any, OWNERSHIP, release),
+    PLACING
+        .with(OWNERSHIP)
+        .step("_releasechild", 3, Change::Any, release),
     // child epoch -> OK. It was reclaimed, and its keys are dropped.
-    row("_yieldchild", 3, Change::Any, OWNERSHIP, yield_child),
+    PLACING
+        .with(OWNERSHIP)
+        .step("_yieldchild", 3, Change::Any, yield_child),
     // head floor -> 1 if there is more to forget, else 0.
-    row("_floor", 3, Change::Removes, KEEPS_KEYS, floor),
+    PLACING
+        .with(KEEPS_KEYS)
+        .step("_floor", 3, Change::Removes, floor),
 ];
-
-const fn read(name: &'static str, arity: i16, handler: ReadHandler) -> Command {
-    Command {
-        name,
-        arity,
-        flags: Flag::Readonly as u64 | Flag::Internal as u64 | Flag::Level7 as u64,
-        ..DEFAULT.read(Returns::Part, Pages::None, handler)
-    }
-}
 
 /// Returns the epoch for the next change of a child.
 ///

@@ -7,10 +7,10 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bytes::Bytes;
 
-use super::placement::row;
-use crate::commands::flags::{KEEPS_KEYS, OWNERSHIP};
+use super::placement::PLACING;
+use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_6, LEVEL_7, OWNERSHIP, WRITE};
 use crate::commands::{
-    Change, Command, CommandError, DEFAULT, Flag, Outcome, Pages, Returns, WriteContext, parse,
+    Change, Command, CommandError, DEFAULT, Outcome, Pages, Returns, WriteContext, parse,
 };
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -18,7 +18,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_setusers",
         arity: 3,
-        flags: Flag::Internal as u64 | Flag::Write as u64 | Flag::Level6 as u64 | KEEPS_KEYS,
+        flags: INTERNAL | WRITE | LEVEL_6 | KEEPS_KEYS,
         ..DEFAULT.write(
             Change::Any,
             Returns::Short,
@@ -30,7 +30,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_setconfig",
         arity: 3,
-        flags: Flag::Internal as u64 | Flag::Write as u64 | Flag::Level7 as u64 | KEEPS_KEYS,
+        flags: INTERNAL | WRITE | LEVEL_7 | KEEPS_KEYS,
         ..DEFAULT.write(
             Change::Any,
             Returns::Short,
@@ -39,15 +39,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         )
     },
     // The same for policies.
-    row("_setpolicies", 3, Change::Any, OWNERSHIP, set_policies),
+    PLACING
+        .with(OWNERSHIP)
+        .step("_setpolicies", 3, Change::Any, set_policies),
     // version policies -> OK. Any group takes them, unless it has newer ones.
-    row(
-        "_copypolicies",
-        3,
-        Change::Removes,
-        OWNERSHIP,
-        copy_policies,
-    ),
+    PLACING
+        .with(OWNERSHIP)
+        .step("_copypolicies", 3, Change::Removes, copy_policies),
 ];
 
 fn set_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -5,44 +5,23 @@ use bailiwick_ids::GroupId;
 use bailiwick_keyspace::codec::put_varint;
 
 use super::authority::number;
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, OWNERSHIP, READONLY, WRITE};
-use crate::commands::{
-    Change, Command, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns, WriteContext,
-};
-
-const READS: u64 = INTERNAL | READONLY | Flag::Level7 as u64;
-const WRITES: u64 = INTERNAL | WRITE | Flag::Level7 as u64;
+use crate::commands::flags::{KEEPS_KEYS, LEVEL_7, OWNERSHIP};
+use crate::commands::{Change, Command, DEFAULT, Outcome, ReadContext, WriteContext};
 
 pub(crate) static COMMANDS: &[Command] = &[
     // name -> from the root group, as LEB128: the last group that had this name, the stamp of its
     // cordon, and all groups that exist. Null if no group ever had the name.
-    Command {
-        name: "_groupstate",
-        arity: 2,
-        flags: READS,
-        ..DEFAULT.read(Returns::Part, Pages::None, group_state)
-    },
+    DEFAULT.with(LEVEL_7).query("_groupstate", 2, group_state),
     // group... -> a `GroupUse` of one of them, or null. The first is the one to be dropped.
-    Command {
-        name: "_uses",
-        arity: -2,
-        flags: READS,
-        ..DEFAULT.read(Returns::Part, Pages::None, uses)
-    },
+    DEFAULT.with(LEVEL_7).query("_uses", -2, uses),
     // group stamp -> 1 if this is the root group and has dropped that one; otherwise 0.
-    Command {
-        name: "_cordon",
-        arity: 3,
-        flags: WRITES | KEEPS_KEYS | OWNERSHIP,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, cordon)
-    },
+    DEFAULT
+        .with(LEVEL_7 | KEEPS_KEYS | OWNERSHIP)
+        .step("_cordon", 3, Change::Any, cordon),
     // group stamp last-group -> OK, from the root group.
-    Command {
-        name: "_dropgroup",
-        arity: 4,
-        flags: WRITES | KEEPS_KEYS | OWNERSHIP,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, drop_group)
-    },
+    DEFAULT
+        .with(LEVEL_7 | KEEPS_KEYS | OWNERSHIP)
+        .step("_dropgroup", 4, Change::Any, drop_group),
 ];
 
 fn group_state(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -8,10 +8,10 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Keyspace;
 use smallvec::SmallVec;
 
-use crate::commands::flags::{INTERNAL, READONLY};
+use crate::commands::flags::LEVEL_7;
 use crate::commands::{
-    Command, CommandError, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns, WriteContext,
-    is_staged_key, key_uses,
+    Command, CommandError, DEFAULT, Flag, Outcome, ReadContext, WriteContext, is_staged_key,
+    key_uses,
 };
 
 /// The commands of one entry may claim the limit of a prefix and this much, as a script's writes
@@ -20,12 +20,7 @@ const CLAIM_SLACK_BYTES: u64 = 4 << 20;
 
 pub(crate) static COMMANDS: &[Command] = &[
     // prefix -> its keys, bytes, evicted keys and full scopes in this group, with spaces between.
-    Command {
-        name: "_usage",
-        arity: 2,
-        flags: READONLY | INTERNAL | Flag::Level7 as u64,
-        ..DEFAULT.read(Returns::Part, Pages::None, usage)
-    },
+    DEFAULT.with(LEVEL_7).query("_usage", 2, usage),
 ];
 
 fn usage(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

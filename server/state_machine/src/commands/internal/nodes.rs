@@ -4,36 +4,22 @@ use bailiwick_authority::authority::GroupRecord;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::NodeId;
 
-use crate::commands::flags::{KEEPS_KEYS, OWNERSHIP};
+use crate::commands::flags::{KEEPS_KEYS, LEVEL_6, LEVEL_7, OWNERSHIP};
 use crate::commands::{
-    Change, Command, CommandError, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns,
-    WriteContext, parse,
+    Change, Command, CommandError, DEFAULT, Outcome, ReadContext, WriteContext, parse,
 };
-
-const FLAGS: u64 = Flag::Internal as u64 | Flag::Write as u64 | Flag::Level6 as u64;
 
 pub(crate) static COMMANDS: &[Command] = &[
     // key highest-known-number -> the number of the node with this key.
-    Command {
-        name: "_nodejoin",
-        arity: 3,
-        flags: FLAGS | KEEPS_KEYS | OWNERSHIP,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, join)
-    },
+    DEFAULT
+        .with(LEVEL_6 | KEEPS_KEYS | OWNERSHIP)
+        .step("_nodejoin", 3, Change::Any, join),
     // number -> OK, or the number of a group of which the node is a member.
-    Command {
-        name: "_nodeforget",
-        arity: 2,
-        flags: FLAGS | KEEPS_KEYS | OWNERSHIP,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, forget)
-    },
+    DEFAULT
+        .with(LEVEL_6 | KEEPS_KEYS | OWNERSHIP)
+        .step("_nodeforget", 2, Change::Any, forget),
     // number -> 1 if the node is a member of this group, which may be any; otherwise 0.
-    Command {
-        name: "_ismember",
-        arity: 2,
-        flags: Flag::Internal as u64 | Flag::Readonly as u64 | Flag::Level7 as u64,
-        ..DEFAULT.read(Returns::Part, Pages::None, is_member)
-    },
+    DEFAULT.with(LEVEL_7).query("_ismember", 2, is_member),
 ];
 
 fn join(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -7,7 +7,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Layout;
 
 use super::authority::{MALFORMED, carry_out, drain_locks, number};
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, READONLY, WRITE};
+use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_6, READONLY, WRITE};
 use crate::commands::redis::cluster::SINCE;
 use crate::commands::{
     Category, Change, Command, CommandError, DEFAULT, Family, Flag, Group, Keys, Outcome, Pages,
@@ -19,7 +19,7 @@ const NOT_OPEN: CommandError = CommandError::text(
 );
 
 const STEP: Family = Family {
-    flags: WRITE | INTERNAL | Flag::Level6 as u64,
+    flags: WRITE | INTERNAL | LEVEL_6,
     group: Group::Cluster,
     ..DEFAULT
 };
@@ -28,7 +28,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "versions",
         arity: 2,
-        flags: READONLY | Flag::Level6 as u64,
+        flags: READONLY | LEVEL_6,
         categories: Category::Keyspace as u32,
         keys: Keys::FIRST,
         since: SINCE,
@@ -39,24 +39,16 @@ pub(crate) static COMMANDS: &[Command] = &[
         ..DEFAULT.read(Returns::Part, Pages::None, |_, _, _| Err(NOT_OPEN))
     },
     // prefix record: replaces the previous version of the record.
-    Command {
-        name: "_open",
-        arity: 3,
-        flags: STEP.flags | Flag::Surrenders as u64,
-        ..STEP.write(Change::Any, Returns::Short, Pages::None, change)
-    },
+    STEP.with(Flag::Surrenders as u64)
+        .step("_open", 3, Change::Any, change),
     // prefix version chunk: stores keys that will be served when the prefix is closed.
-    Command {
-        name: "_drain",
-        arity: 4,
-        flags: STEP.flags | KEEPS_KEYS | Flag::BringsKeys as u64,
-        ..STEP.write(Change::Any, Returns::Short, Pages::None, drain)
-    },
+    STEP.with(KEEPS_KEYS | Flag::BringsKeys as u64)
+        .step("_drain", 4, Change::Any, drain),
     // prefix -> its record; null if the group does not own the prefix.
     Command {
         name: "_opened",
         arity: 2,
-        flags: READONLY | INTERNAL | Flag::Level6 as u64,
+        flags: READONLY | INTERNAL | LEVEL_6,
         ..STEP.read(Returns::Part, Pages::None, opened)
     },
 ];

@@ -5,41 +5,27 @@ use bailiwick_ids::NodeId;
 use bailiwick_keyspace::SlotRange;
 
 use super::authority::{group_at, number, parse_members};
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_7, WRITE};
-use crate::commands::table::command::Arity;
-use crate::commands::{
-    Change, Command, DEFAULT, Outcome, Pages, Returns, WriteContext, WriteHandler,
-};
+use crate::commands::flags::{KEEPS_KEYS, LEVEL_7};
+use crate::commands::{Change, Command, DEFAULT, Family, Outcome, WriteContext};
+
+/// The steps by which prefixes, ranges and children are placed.
+pub(super) const PLACING: Family = DEFAULT.with(LEVEL_7);
+const RULING: Family = PLACING.with(KEEPS_KEYS);
 
 pub(crate) static COMMANDS: &[Command] = &[
     // name rule node:disk... -> the number of the group.
-    row("_ruledgroup", -4, Change::Any, KEEPS_KEYS, ruled_group),
+    RULING.step("_ruledgroup", -4, Change::Any, ruled_group),
     // group rule [NX] -> OK. An empty rule is none; with NX, an existing one stays.
-    row("_rule", -3, Change::Any, KEEPS_KEYS, rule),
+    RULING.step("_rule", -3, Change::Any, rule),
     // prefix rule -> OK. An empty rule is none.
-    row("_spreadrule", 3, Change::Removes, KEEPS_KEYS, spread_rule),
+    RULING.step("_spreadrule", 3, Change::Removes, spread_rule),
     // prefix first last -> OK. The ranges with these numbers stay where they are put.
-    row("_steer", 4, Change::Removes, KEEPS_KEYS, steer),
+    RULING.step("_steer", 4, Change::Removes, steer),
     // node 0|1 -> OK.
-    row("_nodedrain", 3, Change::Any, KEEPS_KEYS, drain),
+    RULING.step("_nodedrain", 3, Change::Any, drain),
     // 0|1 -> OK.
-    row("_planpause", 2, Change::Any, KEEPS_KEYS, pause),
+    RULING.step("_planpause", 2, Change::Any, pause),
 ];
-
-pub(crate) const fn row(
-    name: &'static str,
-    arity: Arity,
-    change: Change,
-    flags: u64,
-    handler: WriteHandler,
-) -> Command {
-    Command {
-        name,
-        arity,
-        flags: INTERNAL | WRITE | LEVEL_7 | flags,
-        ..DEFAULT.write(change, Returns::Short, Pages::None, handler)
-    }
-}
 
 fn ruled_group(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (rule, members) = (

@@ -3,27 +3,16 @@
 use bailiwick_frame::{Args, Encoder};
 
 use super::authority::number;
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, READONLY, WRITE};
-use crate::commands::{
-    Change, Command, CommandError, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns,
-    WriteContext,
-};
+use crate::commands::flags::{KEEPS_KEYS, LEVEL_7};
+use crate::commands::{Change, Command, CommandError, DEFAULT, Outcome, ReadContext, WriteContext};
 
 pub(crate) static COMMANDS: &[Command] = &[
     // error -> that error: it stands in the log for a request that must not be there.
-    Command {
-        name: "_refused",
-        arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level7 as u64,
-        ..DEFAULT.read(Returns::Part, Pages::None, refused)
-    },
+    DEFAULT.with(LEVEL_7).query("_refused", 2, refused),
     // prefix stamp -> OK. All members have purged their files of this residue.
-    Command {
-        name: "_purged",
-        arity: 3,
-        flags: INTERNAL | WRITE | Flag::Level7 as u64 | KEEPS_KEYS,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, purged)
-    },
+    DEFAULT
+        .with(LEVEL_7 | KEEPS_KEYS)
+        .step("_purged", 3, Change::Any, purged),
 ];
 
 fn refused(_: &ReadContext<'_>, args: Args<'_>, _: &mut Encoder<'_>) -> Outcome {

@@ -8,45 +8,39 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Keyspace, SlotRange, Visibility};
 
 use super::authority::{MALFORMED, number};
-use super::placement::row;
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, READONLY};
+use super::placement::PLACING;
+use crate::commands::flags::{KEEPS_KEYS, LEVEL_7};
 use crate::commands::{
-    Arity, Change, Command, CommandError, DEFAULT, EffectRule, Flag, Outcome, Pages, ReadContext,
-    Returns, WriteContext, WriteHandler,
+    Change, Command, CommandError, DEFAULT, EffectRule, Family, Outcome, ReadContext, WriteContext,
 };
 
 /// Maximum number of keys that a split looks at in its own step. Larger partitions are sorted by
 /// further entries. Replicas have to agree on it.
 const SPLIT_AT_ONCE_KEYS: usize = 64;
 
-/// The row of a step that only divides or merges the tables of a group.
-const fn reshaping(name: &'static str, arity: Arity, handler: WriteHandler) -> Command {
-    Command {
-        effects: EffectRule::None,
-        ..row(name, arity, Change::Removes, 0, handler)
-    }
-}
+/// The steps that only divide or merge the tables of a group.
+const RESHAPING: Family = Family {
+    effects: EffectRule::None,
+    ..PLACING
+};
 
 pub(crate) static COMMANDS: &[Command] = &[
     // For the home: prefix -> OK.
-    reshaping("_spread", 2, spread),
-    reshaping("_gather", 2, gather),
+    RESHAPING.step("_spread", 2, Change::Removes, spread),
+    RESHAPING.step("_gather", 2, Change::Removes, gather),
     // For the home: prefix ranges -> OK. At most so many ranges are merged.
-    reshaping("_reshape", 3, advance),
+    RESHAPING.step("_reshape", 3, Change::Removes, advance),
     // For a holder: prefix parent (range epoch first-epoch)... -> OK.
-    reshaping("_carve", -6, carve),
-    reshaping("_fold", -6, fold),
+    RESHAPING.step("_carve", -6, Change::Removes, carve),
+    RESHAPING.step("_fold", -6, Change::Removes, fold),
     // For the home: prefix stamp -> OK.
-    reshaping("_reshaped", 3, finish),
+    RESHAPING.step("_reshaped", 3, Change::Removes, finish),
     // keys -> OK. Looks at so many keys of the partitions that were split.
-    row("_sort", 2, Change::Removes, KEEPS_KEYS, sort),
+    PLACING
+        .with(KEEPS_KEYS)
+        .step("_sort", 2, Change::Removes, sort),
     // prefix -> lines: `sorting`, `reshaping what`, `held range keys bytes`, `delegated range group [to]`.
-    Command {
-        name: "_ranges",
-        arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level7 as u64,
-        ..DEFAULT.read(Returns::Part, Pages::None, ranges)
-    },
+    DEFAULT.with(LEVEL_7).query("_ranges", 2, ranges),
 ];
 
 fn spread(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -12,19 +12,17 @@ use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::codec::{Reader, put_bytes};
 
 use super::authority::{MALFORMED, number};
-use crate::commands::flags::KEEPS_KEYS;
+use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
     Change, Command, CommandError, DEFAULT, EffectRule, Flag, Group, Handler, Outcome, Pages,
     ReadContext, Returns, WriteCaller, WriteContext, lookup_logged,
 };
 
-const INTERNAL: u64 = Flag::Internal as u64 | Flag::Level7 as u64;
-
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_steps",
         arity: -3,
-        flags: INTERNAL | Flag::Write as u64,
+        flags: INTERNAL | LEVEL_7 | WRITE,
         group: Group::Cluster,
         ..DEFAULT.write(Change::Removes, Returns::Carried, Pages::None, write_steps)
     },
@@ -32,14 +30,14 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_arrivals",
         arity: -3,
-        flags: INTERNAL | Flag::Write as u64 | KEEPS_KEYS,
+        flags: INTERNAL | LEVEL_7 | WRITE | KEEPS_KEYS,
         effects: EffectRule::None,
         ..DEFAULT.write(Change::Any, Returns::Carried, Pages::None, write_steps)
     },
     Command {
         name: "_questions",
         arity: -3,
-        flags: INTERNAL | Flag::Readonly as u64,
+        flags: INTERNAL | LEVEL_7 | READONLY,
         ..DEFAULT.read(Returns::Carried, Pages::None, read_steps)
     },
 ];

@@ -18,7 +18,7 @@ use bailiwick_keyspace::stream::Stream;
 use super::authority::MALFORMED;
 use super::block::{nothing_there, waiter_id};
 use crate::commands::context::held;
-use crate::commands::flags::{INTERNAL, READONLY};
+use crate::commands::flags::{INTERNAL, LEVEL_7, READONLY};
 use crate::commands::redis::stream::read::position_in;
 use crate::commands::redis::stream::{is_seen, no_group_to_read};
 use crate::commands::{
@@ -29,7 +29,7 @@ use bailiwick_keyspace::stream;
 
 const ROW: Family = Family {
     arity: 4,
-    flags: READONLY | INTERNAL | Flag::Level7 as u64,
+    flags: READONLY | INTERNAL | LEVEL_7,
     keys: Keys::FIRST,
     ..DEFAULT
 };

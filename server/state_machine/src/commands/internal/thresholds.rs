@@ -7,27 +7,18 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::Thresholds;
 
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, READONLY, WRITE};
+use crate::commands::flags::{KEEPS_KEYS, LEVEL_6};
 use crate::commands::{
-    Change, Command, CommandError, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns,
-    WriteContext, parse,
+    Change, Command, CommandError, DEFAULT, Outcome, ReadContext, WriteContext, parse,
 };
 
 pub(crate) static COMMANDS: &[Command] = &[
     // -> the current thresholds: names, each followed by its value, separated by spaces.
-    Command {
-        name: "_thresholds",
-        arity: 1,
-        flags: INTERNAL | READONLY | Flag::Level6 as u64,
-        ..DEFAULT.read(Returns::Part, Pages::None, get)
-    },
+    DEFAULT.with(LEVEL_6).query("_thresholds", 1, get),
     // (name value)...
-    Command {
-        name: "_setthresholds",
-        arity: -3,
-        flags: INTERNAL | WRITE | Flag::Level6 as u64 | KEEPS_KEYS,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, set)
-    },
+    DEFAULT
+        .with(LEVEL_6 | KEEPS_KEYS)
+        .step("_setthresholds", -3, Change::Any, set),
 ];
 
 fn get(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

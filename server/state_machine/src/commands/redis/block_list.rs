@@ -8,10 +8,10 @@ use bailiwick_keyspace::list::{End, List};
 
 use super::list::{ROW, take_one, write_element};
 use super::list_move::{ListMultiPop, TWO_KEYS, end, move_element};
-use crate::commands::flags::{BLOCKING, DENYOOM, MOVES, WRITE};
+use crate::commands::flags::{BLOCKING, DENYOOM, MOVABLEKEYS, MOVES, WRITE};
 use crate::commands::internal::block::{nothing_there, seconds};
 use crate::commands::{
-    Change, Command, EffectRule, Family, Flag, Keys, Outcome, Pages, Returns, Split, Timeout,
+    Change, Command, EffectRule, Family, Keys, Outcome, Pages, Returns, Split, Timeout,
     WriteContext, key_uses,
 };
 use crate::waiters::{AwaitedType, Awaits};
@@ -82,7 +82,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "blmpop",
         arity: -5,
-        flags: WRITE | BLOCKING | Flag::Movablekeys as u64,
+        flags: WRITE | BLOCKING | MOVABLEKEYS,
         keys: Keys::counted(2),
         since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M the number of elements taken.",

@@ -2,7 +2,7 @@
 //!
 //! This module only has the rows; the `node` module has the connections and runs these commands.
 
-use crate::commands::flags::{ADMIN, ANYTIME, UNSCRIPTED};
+use crate::commands::flags::{ADMIN, UNSCRIPTED};
 use crate::commands::{Category, Command, DEFAULT, Family, Group, NodeCommand};
 
 pub(crate) static COMMANDS: &[Command] = &[Command {
@@ -46,14 +46,7 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         summary: "Tells to which connection invalidations are redirected.",
         ..CLIENT_SUB.node(NodeCommand::ClientGetredir)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: ANYTIME,
-        since: "5.0.0",
-        summary: "Lists the subcommands.",
-        ..CLIENT_SUB.node(NodeCommand::Help)
-    },
+    CLIENT_SUB.help("5.0.0"),
     Command {
         name: "id",
         arity: 2,

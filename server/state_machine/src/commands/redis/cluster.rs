@@ -3,13 +3,12 @@
 //! This module only has the rows; the `node` module runs these commands. GROUP and ROUTE do not
 //! exist in Redis.
 
-use crate::commands::flags::ANYTIME;
+use crate::commands::flags::{ANYTIME, LEVEL_7, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, STALE};
 use crate::commands::{Category, Command, DEFAULT, Family, Flag, Group, NodeCommand};
 
 /// Flags of commands that change a group: for administrators, at any time, but not where others
 /// would have to wait for the end of the change.
-pub(crate) const CHANGES_GROUP: u64 =
-    Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoMulti as u64 | ANYTIME;
+pub(crate) const CHANGES_GROUP: u64 = Flag::Admin as u64 | NOSCRIPT | NO_MULTI | ANYTIME;
 /// Bailiwick version that introduced the commands that Redis does not have.
 pub(crate) const SINCE: &str = "0.1.0";
 /// The version that introduced the planner.
@@ -58,7 +57,7 @@ pub(crate) static COMMANDS: &[Command] = &[
 /// Common fields of Redis's commands for managing slots and nodes. Here slots follow from prefixes,
 /// and nodes are members of groups, so all of these are refused.
 const REFUSED: Family = Family {
-    flags: Flag::Admin as u64 | Flag::Stale as u64 | Flag::NoAsyncLoading as u64,
+    flags: Flag::Admin as u64 | STALE | NO_ASYNC_LOADING,
     group: Group::Cluster,
     summary: "Refused: slots follow from prefixes, and nodes are members of groups.",
     parent: "cluster",
@@ -67,7 +66,7 @@ const REFUSED: Family = Family {
 
 /// Common fields of the commands that add and remove nodes, which wait for other nodes.
 const CHANGES_NODES: Family = Family {
-    flags: REFUSED.flags | Flag::Noscript as u64 | Flag::NoMulti as u64,
+    flags: REFUSED.flags | NOSCRIPT | NO_MULTI,
     ..REFUSED
 };
 
@@ -103,7 +102,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "count-failure-reports",
         arity: 3,
-        flags: Flag::Admin as u64 | Flag::Stale as u64,
+        flags: Flag::Admin as u64 | STALE,
         since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Counts the reports that a node has failed: none, because each node sees its own links.",
@@ -114,7 +113,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "countkeysinslot",
         arity: 3,
-        flags: Flag::Stale as u64,
+        flags: STALE,
         since: "3.0.0",
         complexity: "O(N) where N is the number of keys of the groups that this node leads",
         summary: "Counts the keys of a slot in the groups that this node leads.",
@@ -138,7 +137,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "drain",
         arity: -3,
-        flags: CHANGES_GROUP | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | LEVEL_7,
         since: SINCE_PLANNER,
         summary: "Has the planner move everything off a node, so that it can be forgotten.",
         syntax: "node-id [CANCEL]",
@@ -176,7 +175,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "getkeysinslot",
         arity: 4,
-        flags: Flag::Stale as u64,
+        flags: STALE,
         since: "3.0.0",
         complexity: "O(N) where N is the number of keys of the groups that this node leads",
         summary: "Lists keys of a slot in the groups that this node leads.",
@@ -184,13 +183,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         tips: &["nondeterministic_output"],
         ..CLUSTER_SUB.node(NodeCommand::ClusterGetkeysinslot)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        since: "5.0.0",
-        summary: "Lists the subcommands.",
-        ..CLUSTER_SUB.node(NodeCommand::Help)
-    },
+    CLUSTER_SUB.help("5.0.0"),
     Command {
         name: "info",
         arity: 2,
@@ -261,7 +254,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "plan",
         arity: -2,
-        flags: CHANGES_GROUP | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | LEVEL_7,
         since: SINCE_PLANNER,
         complexity: "O(N) where N is the number of groups",
         summary: "Shows what the planner does and why, or pauses and resumes it.",
@@ -291,7 +284,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "reset",
         arity: -2,
         since: "3.0.0",
-        flags: REFUSED.flags | Flag::Noscript as u64,
+        flags: REFUSED.flags | NOSCRIPT,
         syntax: "[HARD | SOFT]",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
@@ -366,11 +359,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "status",
         arity: 2,
         // It waits for other nodes, which a transaction must not, and which holds nobody up.
-        flags: Flag::Noscript as u64
-            | Flag::NoMulti as u64
-            | Flag::SkipSlowlog as u64
-            | Flag::Level7 as u64
-            | ANYTIME,
+        flags: NOSCRIPT | NO_MULTI | Flag::SkipSlowlog as u64 | LEVEL_7 | ANYTIME,
         // It shows what INFO shows.
         categories: Category::Dangerous as u32,
         since: "0.2.0",
@@ -382,7 +371,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "transactions",
         arity: 2,
-        flags: CHANGES_GROUP | Flag::SkipSlowlog as u64 | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | Flag::SkipSlowlog as u64 | LEVEL_7,
         since: "0.2.0",
         complexity: "O(N) where N is the number of groups and of their transactions",
         summary: "Lists the transactions across groups that are under way or in doubt.",
@@ -392,7 +381,7 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "upgrade",
         arity: -2,
-        flags: CHANGES_GROUP | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | LEVEL_7,
         since: "0.2.0",
         complexity: "O(N) where N is the number of nodes and groups",
         summary: "Shows how far an upgrade is, or finishes it, after which no node can return to the older version.",
@@ -413,7 +402,7 @@ static ROUTE_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "atomic",
         arity: 3,
-        flags: ANYTIME | Flag::Noscript as u64,
+        flags: ANYTIME | NOSCRIPT,
         since: "0.2.0",
         summary: "Chooses whether this connection's requests for keys of several groups run as transactions, or are split or refused.",
         syntax: "<ON | OFF>",
@@ -428,17 +417,11 @@ static ROUTE_SUBCOMMANDS: &[Command] = &[
         syntax: "key",
         ..ROUTE_SUB.node(NodeCommand::RouteExplain)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: ANYTIME,
-        summary: "Lists the subcommands.",
-        ..ROUTE_SUB.node(NodeCommand::Help)
-    },
+    ROUTE_SUB.help(SINCE),
     Command {
         name: "mode",
         arity: 3,
-        flags: ANYTIME | Flag::Noscript as u64,
+        flags: ANYTIME | NOSCRIPT,
         summary: "Chooses whether this connection's requests for other groups are passed on, or answered with where they belong.",
         syntax: "<PROXY | REDIRECT>",
         ..ROUTE_SUB.node(NodeCommand::RouteMode)
@@ -446,7 +429,7 @@ static ROUTE_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "token",
         arity: -2,
-        flags: ANYTIME | Flag::Noscript as u64 | Flag::Level7 as u64,
+        flags: ANYTIME | NOSCRIPT | LEVEL_7,
         since: "0.2.0",
         complexity: "O(N) where N is the number of groups",
         summary: "Returns a token of what this connection has seen and written, after adding that of another one.",
@@ -497,18 +480,13 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "drop",
         arity: -3,
-        flags: CHANGES_GROUP | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | LEVEL_7,
         complexity: "O(N) where N is the number of groups and prefixes",
         summary: "Drops a group that has no prefixes.",
         syntax: "group [EVACUATE]",
         ..GROUP_SUB.node(NodeCommand::GroupDrop)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        summary: "Lists the subcommands.",
-        ..GROUP_SUB.node(NodeCommand::Help)
-    },
+    GROUP_SUB.help(SINCE),
     Command {
         name: "info",
         arity: -2,
@@ -551,7 +529,7 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         arity: -4,
-        flags: CHANGES_GROUP | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | LEVEL_7,
         since: SINCE_PLANNER,
         complexity: "O(1)",
         syntax: "group <REGIONS region:count [region:count ...] [LEADER region [region ...]] | MANUAL>",

@@ -3,8 +3,8 @@
 //!
 //! This module only has the rows; the `node` module has the connections and runs these commands.
 
-use crate::commands::flags::{ANYTIME, FAST, UNSCRIPTED};
-use crate::commands::{Category, Command, DEFAULT, Family, Flag, Group, NodeCommand};
+use crate::commands::flags::{ALLOW_BUSY, ANYTIME, FAST, NO_AUTH, UNSCRIPTED};
+use crate::commands::{Category, Command, DEFAULT, Family, Group, NodeCommand};
 
 const ROW: Family = Family {
     categories: Category::Connection as u32,
@@ -34,7 +34,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "hello",
         arity: -1,
-        flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
+        flags: FAST | NO_AUTH | ALLOW_BUSY | UNSCRIPTED,
         group: Group::Connection,
         since: "6.0.0",
         summary: "Chooses the protocol version, and may authenticate and name the connection.",
@@ -44,7 +44,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "auth",
         arity: -2,
-        flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
+        flags: FAST | NO_AUTH | ALLOW_BUSY | UNSCRIPTED,
         group: Group::Connection,
         complexity: "O(N) where N is the number of the user's passwords",
         summary: "Authenticates the connection.",
@@ -63,14 +63,14 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "quit",
         arity: -1,
-        flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
+        flags: FAST | NO_AUTH | ALLOW_BUSY | UNSCRIPTED,
         group: Group::Connection,
         summary: "Closes the connection.",
         ..ROW.node(NodeCommand::Quit)
     },
     Command {
         name: "reset",
-        flags: FAST | Flag::NoAuth as u64 | Flag::AllowBusy as u64 | UNSCRIPTED,
+        flags: FAST | NO_AUTH | ALLOW_BUSY | UNSCRIPTED,
         group: Group::Connection,
         since: "6.2.0",
         summary: "Brings the connection back to the state in which it began.",

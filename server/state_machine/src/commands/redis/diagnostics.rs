@@ -4,7 +4,7 @@
 //! reads a key.
 
 use super::memory_usage::memory_usage;
-use crate::commands::flags::{ADMIN, ANYTIME, READONLY};
+use crate::commands::flags::{ADMIN, ANYTIME, NOSCRIPT, READONLY};
 use crate::commands::{
     Command, DEFAULT, Family, Flag, Group, Keys, NodeCommand, Pages, Returns, key_uses,
 };
@@ -67,13 +67,7 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         ],
         ..MEMORY_SUB.node(NodeCommand::MemoryDoctor)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: ANYTIME,
-        summary: "Lists the subcommands.",
-        ..MEMORY_SUB.node(NodeCommand::Help)
-    },
+    MEMORY_SUB.help("4.0.0"),
     Command {
         name: "malloc-stats",
         arity: 2,
@@ -138,14 +132,7 @@ static SLOWLOG_SUBCOMMANDS: &[Command] = &[
         tips: &["request_policy:all_nodes", "nondeterministic_output"],
         ..SLOWLOG_SUB.node(NodeCommand::SlowlogGet)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: ANYTIME,
-        since: "6.2.0",
-        summary: "Lists the subcommands.",
-        ..SLOWLOG_SUB.node(NodeCommand::Help)
-    },
+    SLOWLOG_SUB.help("6.2.0"),
     Command {
         name: "len",
         arity: 2,
@@ -168,7 +155,7 @@ static SLOWLOG_SUBCOMMANDS: &[Command] = &[
 ];
 
 const HOTKEYS_SUB: Family = Family {
-    flags: Flag::Admin as u64 | Flag::Noscript as u64,
+    flags: Flag::Admin as u64 | NOSCRIPT,
     group: Group::Server,
     since: "8.6.0",
     parent: "hotkeys",
@@ -188,14 +175,7 @@ static HOTKEYS_SUBCOMMANDS: &[Command] = &[
         ],
         ..HOTKEYS_SUB.node(NodeCommand::HotkeysGet)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: ANYTIME,
-        since: "8.6.1",
-        summary: "Lists the subcommands.",
-        ..HOTKEYS_SUB.node(NodeCommand::Help)
-    },
+    HOTKEYS_SUB.help("8.6.1"),
     Command {
         name: "reset",
         arity: 2,
@@ -253,13 +233,7 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         ],
         ..LATENCY_SUB.node(NodeCommand::LatencyGraph)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: ANYTIME,
-        summary: "Lists the subcommands.",
-        ..LATENCY_SUB.node(NodeCommand::Help)
-    },
+    LATENCY_SUB.help("2.8.13"),
     Command {
         name: "histogram",
         arity: -2,

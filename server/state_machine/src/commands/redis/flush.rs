@@ -8,7 +8,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::Keyspace;
 
-use crate::commands::flags::{CROSSES_DATABASES, FAST, INTERNAL, LEVEL_8, READONLY, WRITE};
+use crate::commands::flags::{CROSSES_DATABASES, FAST, LEVEL_8, WRITE};
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
     Category, Change, Command, CommandError, DEFAULT, EffectRule, FanOut, Group, Outcome, Pages,
@@ -55,19 +55,11 @@ pub(crate) static COMMANDS: &[Command] = &[
         ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, swapdb)
     },
     // -> the number of databases.
-    Command {
-        name: "_databases",
-        arity: 1,
-        flags: INTERNAL | READONLY | LEVEL_8,
-        ..DEFAULT.read(Returns::Part, Pages::None, count)
-    },
+    DEFAULT.with(LEVEL_8).query("_databases", 1, count),
     // number -> OK. The group then has at least so many.
-    Command {
-        name: "_raisedatabases",
-        arity: 2,
-        flags: INTERNAL | WRITE | LEVEL_8,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, raise)
-    },
+    DEFAULT
+        .with(LEVEL_8)
+        .step("_raisedatabases", 2, Change::Any, raise),
 ];
 
 fn count(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -3,8 +3,8 @@
 //! This module only has the rows; the `node` module runs these commands. The replies of COMMAND are
 //! generated in [`docs`](crate::commands::docs), from all tables.
 
-use crate::commands::flags::{ADMIN, ANYTIME};
-use crate::commands::{Category, Command, DEFAULT, Family, Flag, Group, NodeCommand};
+use crate::commands::flags::{ADMIN, ANYTIME, LEVEL_7};
+use crate::commands::{Category, Command, DEFAULT, Family, Group, NodeCommand};
 
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
@@ -75,13 +75,7 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
         syntax: "command arg [arg ...]",
         ..COMMAND_SUB.node(NodeCommand::CommandGetkeysandflags)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        since: "5.0.0",
-        summary: "Lists the subcommands.",
-        ..COMMAND_SUB.node(NodeCommand::Help)
-    },
+    COMMAND_SUB.help("5.0.0"),
     Command {
         name: "info",
         arity: -2,
@@ -116,7 +110,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "cluster",
         arity: -4,
-        flags: ADMIN | Flag::Level7 as u64,
+        flags: ADMIN | LEVEL_7,
         since: super::cluster::SINCE,
         complexity: "O(N) where N is the number of parameters",
         summary: "Sets, shows or removes the values of parameters for all nodes of the cluster.",
@@ -132,14 +126,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
         syntax: "parameter [parameter ...]",
         ..CONFIG_SUB.node(NodeCommand::ConfigGet)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: ANYTIME,
-        since: "5.0.0",
-        summary: "Lists the subcommands.",
-        ..CONFIG_SUB.node(NodeCommand::Help)
-    },
+    CONFIG_SUB.help("5.0.0"),
     Command {
         name: "resetstat",
         arity: 2,

@@ -6,11 +6,11 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::list::{Element, End, List, PackLimit};
 
 use super::list::{ROW, take_one, write_and_remove, write_element};
-use crate::commands::flags::{DENYOOM, MOVES, REPEATABLE, WRITE};
+use crate::commands::flags::{DENYOOM, MOVABLEKEYS, MOVES, REPEATABLE, WRITE};
 use crate::commands::parse::integer;
 use crate::commands::{
-    Change, Command, CommandError, Flag, Keys, Outcome, Pages, Returns, Split, WriteContext,
-    is_option, key_uses,
+    Change, Command, CommandError, Keys, Outcome, Pages, Returns, Split, WriteContext, is_option,
+    key_uses,
 };
 
 pub(crate) const TWO_KEYS: Keys = Keys::Range {
@@ -52,7 +52,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "lmpop",
         arity: -4,
-        flags: WRITE | Flag::Movablekeys as u64 | REPEATABLE,
+        flags: WRITE | MOVABLEKEYS | REPEATABLE,
         keys: Keys::counted(1),
         since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M the number of elements taken.",

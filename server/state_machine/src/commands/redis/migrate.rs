@@ -11,9 +11,11 @@ use bailiwick_keyspace::{Entry, TimeShift, rdb};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::dump::put_dump;
-use crate::commands::flags::{INTERNAL, READONLY, UNSYNCED, WRITE};
+use crate::commands::flags::{
+    INTERNAL, LEVEL_6, MOVABLEKEYS, NO_MULTI, NOSCRIPT, READONLY, UNSYNCED, WRITE,
+};
 use crate::commands::{
-    Category, Change, Command, CommandError, DEFAULT, Flag, Keys, NodeCommand, Outcome, Pages,
+    Category, Change, Command, CommandError, DEFAULT, Keys, NodeCommand, Outcome, Pages,
     ReadContext, Returns, WriteContext, is_option, key_uses, parse,
 };
 
@@ -37,7 +39,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "migrate",
         arity: -6,
-        flags: WRITE | Flag::Movablekeys as u64 | Flag::Noscript as u64 | Flag::NoMulti as u64,
+        flags: WRITE | MOVABLEKEYS | NOSCRIPT | NO_MULTI,
         categories: Category::Keyspace as u32 | Category::Dangerous as u32,
         keys: Keys::Migrated,
         since: "2.6.0",
@@ -52,14 +54,14 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_dumped",
         arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level6 as u64,
+        flags: INTERNAL | READONLY | LEVEL_6,
         keys: Keys::FIRST,
         ..DEFAULT.read(Returns::Whole, Pages::All, dumped)
     },
     Command {
         name: "_deldumped",
         arity: 3,
-        flags: INTERNAL | WRITE | Flag::Level6 as u64 | UNSYNCED,
+        flags: INTERNAL | WRITE | LEVEL_6 | UNSYNCED,
         keys: Keys::FIRST,
         ..DEFAULT.write(Change::Any, Returns::Short, Pages::All, delete_dumped)
     },

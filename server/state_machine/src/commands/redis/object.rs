@@ -7,7 +7,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bailiwick_keyspace::{Entry, ValueRef};
 
-use crate::commands::flags::READONLY;
+use crate::commands::flags::{ANYTIME, READONLY};
 use crate::commands::{
     Category, Command, CommandError, DEFAULT, Family, Flag, Keys, NodeCommand, Outcome, Pages,
     ReadContext, Returns, key_uses,
@@ -73,7 +73,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "help",
         arity: 2,
-        flags: Flag::Loading as u64 | Flag::Stale as u64,
+        flags: ANYTIME,
         keys: Keys::None,
         since: "6.2.0",
         summary: "Lists the subcommands.",

@@ -4,8 +4,8 @@
 //! Redis.
 
 use super::cluster::{CHANGES_GROUP, SINCE};
-use crate::commands::flags::ANYTIME;
-use crate::commands::{Command, DEFAULT, Family, Flag, Group, NodeCommand};
+use crate::commands::flags::{ANYTIME, LEVEL_7};
+use crate::commands::{Command, DEFAULT, Family, Group, NodeCommand};
 
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "prefix",
@@ -30,7 +30,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "advise",
         arity: -2,
-        flags: CHANGES_GROUP | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | LEVEL_7,
         complexity: "O(N) where N is the number of prefixes and children in use",
         summary: "Counts requests on all nodes for a while, and tells which prefixes to move or gather.",
         syntax: "[under] [SECONDS seconds] [COUNT count]",
@@ -40,7 +40,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "check",
         arity: 3,
-        flags: CHANGES_GROUP | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | LEVEL_7,
         complexity: "O(N) where N is the number of nodes",
         summary: "Lists the nodes that hold keys of a prefix, or may still have them in old files.",
         syntax: "prefix",
@@ -72,12 +72,7 @@ static SUBCOMMANDS: &[Command] = &[
         syntax: "prefix [CONFLICTS rule]",
         ..SUB.node(NodeCommand::PrefixDrop)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        summary: "Lists the subcommands.",
-        ..SUB.node(NodeCommand::Help)
-    },
+    SUB.help(SINCE),
     Command {
         name: "info",
         arity: 3,
@@ -118,7 +113,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "policies",
         arity: -2,
-        flags: ANYTIME | Flag::Level7 as u64,
+        flags: ANYTIME | LEVEL_7,
         complexity: "O(N) where N is the number of prefixes listed",
         summary: "Lists the prefixes that have rules, or those of them that begin with some bytes.",
         syntax: "[under]",
@@ -128,7 +123,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "purge",
         arity: 3,
-        flags: CHANGES_GROUP | Flag::Level7 as u64,
+        flags: CHANGES_GROUP | LEVEL_7,
         complexity: "O(N) where N is the number of keys in the cluster",
         summary: "Removes what old files of all nodes still have of moved or deleted keys.",
         syntax: "prefix",

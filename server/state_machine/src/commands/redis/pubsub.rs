@@ -2,11 +2,11 @@
 //!
 //! This module only has the rows; the `node` module runs these commands.
 
-use crate::commands::flags::{ANYTIME, FAST};
+use crate::commands::flags::{ANYTIME, FAST, NOSCRIPT};
 use crate::commands::{Command, DEFAULT, Family, Flag, Group, Keys, NodeCommand, key_uses};
 
 const PUBSUB: u64 = Flag::Pubsub as u64 | ANYTIME;
-const SUBSCRIBES: u64 = Flag::Noscript as u64 | PUBSUB;
+const SUBSCRIBES: u64 = NOSCRIPT | PUBSUB;
 const PUBLISHES: u64 = FAST | PUBSUB;
 
 const ROW: Family = Family {
@@ -124,14 +124,7 @@ static SUBCOMMANDS: &[Command] = &[
         syntax: "[pattern]",
         ..SUB.node(NodeCommand::PubsubChannels)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: ANYTIME,
-        since: "6.2.0",
-        summary: "Lists the subcommands.",
-        ..SUB.node(NodeCommand::Help)
-    },
+    SUB.help("6.2.0"),
     Command {
         name: "numpat",
         arity: 2,

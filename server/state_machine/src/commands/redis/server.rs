@@ -2,16 +2,16 @@
 //!
 //! This module only has the rows; the `node` module runs these commands.
 
-use crate::commands::flags::{ADMIN, ANYTIME, FAST, READONLY, UNSCRIPTED};
+use crate::commands::flags::{
+    ADMIN, ALLOW_BUSY, ANYTIME, FAST, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, READONLY, STALE,
+    UNSCRIPTED,
+};
 use crate::commands::{Category, Command, DEFAULT, Family, Flag, Group, NodeCommand};
 
 /// Common fields of this command's two names.
 const REPLICAOF: Family = Family {
     arity: -3,
-    flags: Flag::Admin as u64
-        | Flag::Noscript as u64
-        | Flag::Stale as u64
-        | Flag::NoAsyncLoading as u64,
+    flags: Flag::Admin as u64 | NOSCRIPT | STALE | NO_ASYNC_LOADING,
     group: Group::Server,
     summary: "Follows a Redis server, or ends that. A member of the node's group is made its leader.",
     syntax: "<host port | CLUSTER address | NO ONE> [FORCE]",
@@ -64,10 +64,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "save",
-        flags: Flag::Admin as u64
-            | Flag::Noscript as u64
-            | Flag::NoAsyncLoading as u64
-            | Flag::NoMulti as u64,
+        flags: Flag::Admin as u64 | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI,
         complexity: "O(N) where N is the number of keys",
         summary: "Writes a checkpoint and waits for it.",
         ..ROW.node(NodeCommand::Save)
@@ -75,23 +72,20 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "bgsave",
         arity: -1,
-        flags: Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoAsyncLoading as u64,
+        flags: Flag::Admin as u64 | NOSCRIPT | NO_ASYNC_LOADING,
         summary: "Writes a checkpoint while commands go on.",
         syntax: "[SCHEDULE]",
         ..ROW.node(NodeCommand::Bgsave)
     },
     Command {
         name: "bgrewriteaof",
-        flags: Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoAsyncLoading as u64,
+        flags: Flag::Admin as u64 | NOSCRIPT | NO_ASYNC_LOADING,
         summary: "Shortens the log to what the latest state needs.",
         ..ROW.node(NodeCommand::Bgrewriteaof)
     },
     Command {
         name: "sync",
-        flags: Flag::Admin as u64
-            | Flag::Noscript as u64
-            | Flag::NoAsyncLoading as u64
-            | Flag::NoMulti as u64,
+        flags: Flag::Admin as u64 | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI,
         complexity: "O(N) where N is the number of keys",
         summary: "Sends all keys as an RDB file, and then their changes.",
         ..ROW.node(NodeCommand::Sync)
@@ -99,10 +93,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "psync",
         arity: -3,
-        flags: Flag::Admin as u64
-            | Flag::Noscript as u64
-            | Flag::NoAsyncLoading as u64
-            | Flag::NoMulti as u64,
+        flags: Flag::Admin as u64 | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI,
         since: "2.8.0",
         summary: "Sends a replica the changes since an offset, or all keys first.",
         syntax: "replicationid offset [arg [arg ...]]",
@@ -111,7 +102,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "replconf",
         arity: -1,
-        flags: Flag::AllowBusy as u64 | ADMIN,
+        flags: ALLOW_BUSY | ADMIN,
         since: "3.0.0",
         summary: "Takes what a replica or a backup tool says of itself.",
         syntax: "[name value [name value ...]]",
@@ -120,7 +111,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "shutdown",
         arity: -1,
-        flags: Flag::NoMulti as u64 | Flag::AllowBusy as u64 | ADMIN,
+        flags: NO_MULTI | ALLOW_BUSY | ADMIN,
         summary: "Stops the server.",
         syntax: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
         ..ROW.node(NodeCommand::Shutdown)
@@ -182,7 +173,7 @@ static MODULE_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "list",
         arity: 2,
-        flags: Flag::Admin as u64 | Flag::Noscript as u64,
+        flags: Flag::Admin as u64 | NOSCRIPT,
         group: Group::Server,
         since: "4.0.0",
         summary: "Lists the modules of Redis whose commands are built in.",

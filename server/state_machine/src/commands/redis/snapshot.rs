@@ -1,11 +1,11 @@
 //! Table rows of the SNAPSHOT commands, which `bailiwick export`, `backup now` and `restore` send.
 
 use super::cluster::SINCE;
-use crate::commands::flags::ANYTIME;
+use crate::commands::flags::{ANYTIME, LEVEL_7, NO_MULTI, NOSCRIPT};
 use crate::commands::{Command, DEFAULT, Family, Flag, Group, NodeCommand};
 
 const ROW: Family = Family {
-    flags: Flag::Level7 as u64,
+    flags: LEVEL_7,
     group: Group::Server,
     since: SINCE,
     ..DEFAULT
@@ -21,7 +21,7 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
 
 const SUB: Family = Family {
     arity: 2,
-    flags: ROW.flags | Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoMulti as u64,
+    flags: ROW.flags | Flag::Admin as u64 | NOSCRIPT | NO_MULTI,
     parent: "snapshot",
     tips: &["nondeterministic_output"],
     ..ROW

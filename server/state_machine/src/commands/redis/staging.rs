@@ -15,7 +15,8 @@ use bailiwick_keyspace::{Expiry, NewValue, Patch, TimeShift};
 
 use super::dump::object_of;
 use crate::commands::flags::{
-    CLAIMS, DENYOOM, FOR_CLIENT, INTERNAL, KEEPS_KEYS, ORDERED, READONLY, WRITE,
+    CLAIMS, DENYOOM, FOR_CLIENT, INTERNAL, KEEPS_KEYS, LEVEL_7, NO_MULTI, NOSCRIPT, ORDERED,
+    READONLY, WRITE,
 };
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
@@ -45,8 +46,7 @@ const HAS_MASTER: CommandError = CommandError::text(
     "READONLY Keys cannot be restored while following Redis; see REPLICAOF NO ONE",
 );
 
-const FLAGS: u64 =
-    Flag::Admin as u64 | Flag::Noscript as u64 | Flag::NoMulti as u64 | Flag::Level7 as u64;
+const FLAGS: u64 = Flag::Admin as u64 | NOSCRIPT | NO_MULTI | LEVEL_7;
 
 const ROW: Family = Family {
     flags: FLAGS | WRITE,
@@ -120,7 +120,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_staged",
         arity: 3,
-        flags: READONLY | INTERNAL | Flag::Level7 as u64 | FOR_CLIENT,
+        flags: READONLY | INTERNAL | LEVEL_7 | FOR_CLIENT,
         group: Group::Cluster,
         ..DEFAULT.read(Returns::Part, Pages::None, staged)
     },

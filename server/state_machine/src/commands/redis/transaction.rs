@@ -11,14 +11,14 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::LogIndex;
 use bailiwick_keyspace::parse_canonical_int;
 
-use crate::commands::flags::{FAST, INTERNAL, READONLY, UNSCRIPTED};
+use crate::commands::flags::{ALLOW_BUSY, FAST, INTERNAL, READONLY, UNSCRIPTED};
 use crate::commands::{
     Category, Command, CommandError, DEFAULT, Family, Flag, Group, Keys, NodeCommand, Outcome,
     Pages, ReadContext, Returns, key_uses,
 };
 
 const ROW: Family = Family {
-    flags: FAST | Flag::AllowBusy as u64 | UNSCRIPTED,
+    flags: FAST | ALLOW_BUSY | UNSCRIPTED,
     group: Group::Transactions,
     ..DEFAULT
 };

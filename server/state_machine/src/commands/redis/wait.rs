@@ -3,9 +3,10 @@
 
 use bailiwick_frame::{Args, Encoder};
 
+use crate::commands::flags::NOSCRIPT;
 use crate::commands::internal::block::milliseconds;
 use crate::commands::parse::{integer, integer_within};
-use crate::commands::{Category, Command, CommandError, DEFAULT, Flag, Group, NodeCommand};
+use crate::commands::{Category, Command, CommandError, DEFAULT, Group, NodeCommand};
 
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
@@ -21,7 +22,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "waitaof",
         arity: 4,
-        flags: Flag::Noscript as u64,
+        flags: NOSCRIPT,
         categories: Category::Connection as u32,
         group: Group::Generic,
         since: "7.2.0",

@@ -7,6 +7,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::Entry;
 
+use super::flags::ANYTIME;
 use super::key_uses::KeyUses;
 use crate::commands::effects::EffectRule;
 use crate::commands::events::Event;
@@ -284,6 +285,48 @@ impl Family {
             Pages::Unread,
             Handler::Node(which),
         )
+    }
+
+    /// Returns the row of an internal write without keys.
+    pub(crate) const fn step(
+        self,
+        name: &'static str,
+        arity: Arity,
+        change: Change,
+        handler: WriteHandler,
+    ) -> Command {
+        let family = self.internal(name, arity).with(Flag::Write as u64);
+        family.write(change, Returns::Short, Pages::None, handler)
+    }
+
+    /// Returns the row of an internal read without keys.
+    pub(crate) const fn query(
+        self,
+        name: &'static str,
+        arity: Arity,
+        handler: ReadHandler,
+    ) -> Command {
+        let family = self.internal(name, arity).with(Flag::Readonly as u64);
+        family.read(Returns::Part, Pages::None, handler)
+    }
+
+    /// Returns the row of the subcommand HELP.
+    pub(crate) const fn help(mut self, since: &'static str) -> Command {
+        (self.name, self.arity, self.flags) = ("help", 2, ANYTIME);
+        (self.keys, self.since, self.summary) = (Keys::None, since, "Lists the subcommands.");
+        self.node(NodeCommand::Help)
+    }
+
+    /// Adds flags.
+    pub(crate) const fn with(mut self, flags: u64) -> Self {
+        self.flags |= flags;
+        self
+    }
+
+    const fn internal(mut self, name: &'static str, arity: Arity) -> Self {
+        assert!(matches!(self.keys, Keys::None), "it must name its pages");
+        (self.name, self.arity) = (name, arity);
+        self.with(Flag::Internal as u64)
     }
 
     /// Returns the row of a command that only has subcommands.

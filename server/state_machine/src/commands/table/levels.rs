@@ -4,37 +4,26 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{Feature, Level};
 
 use super::categories::is_module_category;
-use super::flags::{INTERNAL, KEEPS_KEYS, LEVEL_7, LEVEL_8, LEVEL_9, WRITE};
+use super::flags::{KEEPS_KEYS, LEVEL_7, LEVEL_8, LEVEL_9};
 use super::registry::find;
-use crate::commands::{
-    Change, Command, CommandError, CommandRef, DEFAULT, Outcome, Pages, Returns, WriteContext,
-};
+use crate::commands::{Change, Command, CommandError, CommandRef, DEFAULT, Outcome, WriteContext};
 
 /// What an operator is told when something is refused because of the level.
 pub const FINISH_UPGRADE: &str = "upgrade all nodes, and run CLUSTER UPGRADE FINISH";
 
 pub(crate) static COMMANDS: &[Command] = &[
     // -> OK. It does nothing, but is logged only in an entry of level 7 or above.
-    Command {
-        name: "_level",
-        arity: 1,
-        flags: INTERNAL | WRITE | LEVEL_7 | KEEPS_KEYS,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, level)
-    },
+    DEFAULT
+        .with(LEVEL_7 | KEEPS_KEYS)
+        .step("_level", 1, Change::Any, level),
     // -> OK. The same for level 8.
-    Command {
-        name: "_level8",
-        arity: 1,
-        flags: INTERNAL | WRITE | LEVEL_8 | KEEPS_KEYS,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, level)
-    },
+    DEFAULT
+        .with(LEVEL_8 | KEEPS_KEYS)
+        .step("_level8", 1, Change::Any, level),
     // -> OK. The same for level 9.
-    Command {
-        name: "_level9",
-        arity: 1,
-        flags: INTERNAL | WRITE | LEVEL_9 | KEEPS_KEYS,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, level)
-    },
+    DEFAULT
+        .with(LEVEL_9 | KEEPS_KEYS)
+        .step("_level9", 1, Change::Any, level),
 ];
 
 /// The internal command that succeeds only in an entry of at least this level, which is 7 or above.

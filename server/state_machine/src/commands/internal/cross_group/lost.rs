@@ -3,10 +3,10 @@
 use bailiwick_frame::{Args, Encoder};
 
 use super::{PART, apply_verdict, id_at};
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, READONLY};
+use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_7, READONLY};
 use crate::commands::internal::authority::group_at;
 use crate::commands::{
-    Change, Command, Family, Flag, Keys, Outcome, Pages, ReadContext, Returns, WriteContext,
+    Change, Command, Family, Keys, Outcome, Pages, ReadContext, Returns, WriteContext,
 };
 
 const ROW: Family = Family {
@@ -19,7 +19,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_attempts",
         arity: -1,
-        flags: READONLY | INTERNAL | Flag::Level7 as u64,
+        flags: READONLY | INTERNAL | LEVEL_7,
         ..ROW.read(Returns::Part, Pages::None, attempts)
     },
     // id.. -> a `Remnant` for each, as a byte.

@@ -61,7 +61,9 @@ pub use scope::{KeyScope, finds_keys};
 pub use whole_group::needs_whole_groups;
 
 use super::authority::{MALFORMED, group_at};
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, ORDERED, READONLY, UNSYNCED, WRITE};
+use crate::commands::flags::{
+    INTERNAL, KEEPS_KEYS, LEVEL_7, LEVEL_8, ORDERED, READONLY, UNSYNCED, WRITE,
+};
 use crate::commands::{
     Change, Command, CommandError, CountersMark, DEFAULT, Family, Flag, Group, Keys, Outcome,
     Pages, ReadContext, Returns, WriteContext,
@@ -81,7 +83,7 @@ const DISOWNED: CommandError =
 
 const PART: Family = Family {
     arity: -3,
-    flags: WRITE | INTERNAL | Flag::Level7 as u64,
+    flags: WRITE | INTERNAL | LEVEL_7,
     keys: Keys::counted(2),
     group: Group::Transactions,
     ..DEFAULT
@@ -116,7 +118,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "_peek",
-        flags: READONLY | INTERNAL | Flag::Level7 as u64,
+        flags: READONLY | INTERNAL | LEVEL_7,
         ..PART.read(Returns::Carried, Pages::OF_PART, peek)
     },
     Command {
@@ -128,22 +130,22 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "_rivals",
         arity: 2,
         keys: Keys::None,
-        flags: READONLY | INTERNAL | Flag::Level8 as u64,
+        flags: READONLY | INTERNAL | LEVEL_8,
         ..PART.read(Returns::Part, Pages::None, rivals)
     },
     Command {
         name: "_hold",
-        flags: WRITE | INTERNAL | Flag::Level8 as u64 | KEEPS_KEYS | UNSYNCED,
+        flags: WRITE | INTERNAL | LEVEL_8 | KEEPS_KEYS | UNSYNCED,
         ..PART.write(Change::Removes, Returns::Short, Pages::Unread, hold)
     },
     Command {
         name: "_try",
-        flags: READONLY | INTERNAL | Flag::Level8 as u64,
+        flags: READONLY | INTERNAL | LEVEL_8,
         ..PART.read(Returns::Carried, Pages::OF_TRY, rehearsal::try_calls)
     },
     Command {
         name: "_calls",
-        flags: WRITE | INTERNAL | Flag::Level8 as u64 | UNSYNCED,
+        flags: WRITE | INTERNAL | LEVEL_8 | UNSYNCED,
         ..PART.write(
             Change::Any,
             Returns::Carried,

@@ -22,28 +22,18 @@ pub(crate) use marks::{adopt_rules, around_flush, mark_thawed};
 
 use super::authority::MALFORMED;
 use crate::commands::context::held;
-use crate::commands::flags::{INTERNAL, LEVEL_8, READONLY, UNSYNCED, WRITE};
-use crate::commands::{
-    Change, Command, CommandError, DEFAULT, Flag, Outcome, Pages, ReadContext, Returns,
-};
+use crate::commands::flags::{LEVEL_7, LEVEL_8, UNSYNCED};
+use crate::commands::{Change, Command, CommandError, DEFAULT, Outcome, ReadContext};
 use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_authority::policy::{FEED_DATABASE, Feed, Policies};
 
 pub(crate) static COMMANDS: &[Command] = &[
     // For the owner of the prefix: prefix policies -> OK, or why it cannot have its feed.
-    Command {
-        name: "_checkfeed",
-        arity: 3,
-        flags: READONLY | INTERNAL | Flag::Level7 as u64,
-        ..DEFAULT.read(Returns::Part, Pages::None, check_feed)
-    },
+    DEFAULT.with(LEVEL_7).query("_checkfeed", 3, check_feed),
     // From the leader: stream bytes-to-keep -> OK.
-    Command {
-        name: "_trimfeed",
-        arity: 3,
-        flags: WRITE | INTERNAL | LEVEL_8 | UNSYNCED,
-        ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, trim::trim_feed)
-    },
+    DEFAULT
+        .with(LEVEL_8 | UNSYNCED)
+        .step("_trimfeed", 3, Change::Any, trim::trim_feed),
 ];
 
 fn check_feed(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

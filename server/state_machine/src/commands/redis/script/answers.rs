@@ -26,10 +26,10 @@ use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
 use super::ScriptInput;
 use super::limited::run_wrapped;
-use crate::commands::flags::{INTERNAL, UNSYNCED, WRITE};
+use crate::commands::flags::{INTERNAL, LEVEL_6, UNSYNCED, WRITE};
 use crate::commands::{
-    Change, Command, CommandError, DEFAULT, Flag, Group, Keys, Outcome, Pages, Returns,
-    WriteContext, glob_matches,
+    Change, Command, CommandError, DEFAULT, Group, Keys, Outcome, Pages, Returns, WriteContext,
+    glob_matches,
 };
 
 /// Index of the first argument of the wrapped request.
@@ -42,7 +42,7 @@ const MALFORMED: CommandError = CommandError::text("ERR malformed internal comma
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "_given",
     arity: -(REQUEST_AT as i16 + 1),
-    flags: WRITE | INTERNAL | Flag::Level6 as u64 | UNSYNCED,
+    flags: WRITE | INTERNAL | LEVEL_6 | UNSYNCED,
     keys: Keys::Inner { at: REQUEST_AT },
     group: Group::Scripting,
     since: "0.1.0",
@@ -324,7 +324,7 @@ mod tests {
             let rows = std::iter::once(command).chain(command.subcommands);
             let is_asked = |row: &&Command| {
                 matches!(row.handler, crate::commands::Handler::Node(which) if which != C::Help)
-                    && !row.has(Flag::Noscript)
+                    && !row.has(crate::commands::Flag::Noscript)
             };
             if rows.clone().any(|row| is_asked(&row)) && !others.contains(&command.name) {
                 assert!(is_question(command.name.as_bytes()), "{}", command.name);

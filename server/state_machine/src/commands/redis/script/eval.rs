@@ -13,7 +13,7 @@ use super::run::{self, Name, RunOptions};
 use super::store::digest_of;
 use super::texts::script_digest;
 use super::{ScriptInput, flags};
-use crate::commands::flags::{KEEPS_KEYS, READONLY};
+use crate::commands::flags::{ALLOW_BUSY, KEEPS_KEYS, MOVABLEKEYS, NOSCRIPT, READONLY, STALE};
 use crate::commands::{
     Category, Change, Command, CommandError, DEFAULT, EffectRule, Family, FanOut, Flag, Group,
     Keys, NodeCommand, Outcome, Pages, ReadContext, Returns, Split, WriteContext, is_option, parse,
@@ -28,11 +28,8 @@ const NO_DEBUGGER: CommandError =
     CommandError::text("ERR SCRIPT DEBUG is not supported: scripts run on all replicas at once");
 
 /// Flags of all commands that run a script.
-pub(super) const RUNS: u64 = Flag::Noscript as u64
-    | Flag::Stale as u64
-    | Flag::SkipMonitor as u64
-    | Flag::NoMandatoryKeys as u64
-    | Flag::Movablekeys as u64;
+pub(super) const RUNS: u64 =
+    NOSCRIPT | STALE | Flag::SkipMonitor as u64 | Flag::NoMandatoryKeys as u64 | MOVABLEKEYS;
 
 const EVAL: Family = Family {
     arity: -3,
@@ -88,7 +85,7 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 const SUB: Family = Family {
-    flags: Flag::Noscript as u64,
+    flags: NOSCRIPT,
     categories: Category::Scripting as u32,
     group: Group::Scripting,
     since: "2.6.0",
@@ -129,18 +126,11 @@ static SUBCOMMANDS: &[Command] = &[
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..SUB.write(Change::Removes, Returns::Short, Pages::None, flush)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: Flag::Loading as u64 | Flag::Stale as u64,
-        since: "5.0.0",
-        summary: "Lists the subcommands.",
-        ..SUB.node(NodeCommand::Help)
-    },
+    SUB.help("5.0.0"),
     Command {
         name: "kill",
         arity: 2,
-        flags: Flag::Noscript as u64 | Flag::AllowBusy as u64,
+        flags: NOSCRIPT | ALLOW_BUSY,
         summary: "Ends the script that runs, if it only reads.",
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..SUB.node(NodeCommand::ScriptKill)
@@ -148,7 +138,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "load",
         arity: 3,
-        flags: Flag::Noscript as u64 | Flag::Stale as u64 | KEEPS_KEYS,
+        flags: NOSCRIPT | STALE | KEEPS_KEYS,
         complexity: "O(N) where N is the length of the script",
         summary: "Remembers a script without executing it.",
         syntax: "script",

@@ -15,10 +15,10 @@ use super::mentions::names_question;
 use super::run::{self, Name, RunOptions};
 use super::store::{Library, Scripts, digest_of};
 use super::{flags, payload};
-use crate::commands::flags::{DENYOOM, READONLY, WRITE};
+use crate::commands::flags::{ALLOW_BUSY, DENYOOM, NOSCRIPT, READONLY, WRITE};
 use crate::commands::{
-    Category, Change, Command, CommandError, DEFAULT, EffectRule, Family, FanOut, Flag, Group,
-    Keys, NodeCommand, Outcome, Pages, ReadContext, Returns, Split, WriteContext, glob_matches,
+    Category, Change, Command, CommandError, DEFAULT, EffectRule, Family, FanOut, Group, Keys,
+    NodeCommand, Outcome, Pages, ReadContext, Returns, Split, WriteContext, glob_matches,
     is_option, parse,
 };
 
@@ -64,7 +64,7 @@ pub(crate) static COMMANDS: &[Command] = &[
 
 /// A subcommand that concerns all groups.
 const SUB: Family = Family {
-    flags: WRITE | Flag::Noscript as u64,
+    flags: WRITE | NOSCRIPT,
     categories: Category::Scripting as u32,
     group: Group::Scripting,
     since: "7.0.0",
@@ -75,7 +75,7 @@ const SUB: Family = Family {
 
 /// A subcommand that any group can answer, as all have the same libraries.
 const LOOK: Family = Family {
-    flags: Flag::Noscript as u64,
+    flags: NOSCRIPT,
     fan_out: FanOut::Anywhere,
     ..SUB
 };
@@ -107,17 +107,11 @@ static SUBCOMMANDS: &[Command] = &[
         effects: EffectRule::FUNCTIONS,
         ..SUB.write(Change::Removes, Returns::Short, Pages::None, flush)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: Flag::Loading as u64 | Flag::Stale as u64,
-        summary: "Lists the subcommands.",
-        ..SUB.node(NodeCommand::Help)
-    },
+    SUB.help("7.0.0"),
     Command {
         name: "kill",
         arity: 2,
-        flags: Flag::Noscript as u64 | Flag::AllowBusy as u64,
+        flags: NOSCRIPT | ALLOW_BUSY,
         summary: "Ends the function that runs, if it only reads.",
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..SUB.node(NodeCommand::FunctionKill)
@@ -134,7 +128,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "load",
         arity: -3,
-        flags: WRITE | DENYOOM | Flag::Noscript as u64,
+        flags: WRITE | DENYOOM | NOSCRIPT,
         complexity: "O(1) (considering compilation time is redundant)",
         summary: "Adds a library.",
         syntax: "[REPLACE] function-code",
@@ -145,7 +139,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "restore",
         arity: -3,
-        flags: WRITE | DENYOOM | Flag::Noscript as u64,
+        flags: WRITE | DENYOOM | NOSCRIPT,
         complexity: "O(N) where N is the number of functions",
         summary: "Adds the libraries that FUNCTION DUMP gave.",
         syntax: "serialized-value [FLUSH | APPEND | REPLACE]",
@@ -156,7 +150,7 @@ static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "stats",
         arity: 2,
-        flags: Flag::Noscript as u64 | Flag::AllowBusy as u64,
+        flags: NOSCRIPT | ALLOW_BUSY,
         summary: "Tells which function runs, and how many libraries and functions there are.",
         tips: &[
             "nondeterministic_output",

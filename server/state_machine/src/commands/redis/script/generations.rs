@@ -7,7 +7,7 @@ use bailiwick_frame::{Args, Encoder};
 
 use super::eval::{compiled, parse_digest};
 use super::store::digest_of;
-use crate::commands::flags::{FOR_CLIENT, INTERNAL, KEEPS_KEYS, LEVEL_8, READONLY, WRITE};
+use crate::commands::flags::{FOR_CLIENT, INTERNAL, KEEPS_KEYS, LEVEL_8, WRITE};
 use crate::commands::{
     Change, Command, CommandError, DEFAULT, Group, Outcome, Pages, ReadContext, Returns,
     WriteContext, parse,
@@ -15,19 +15,13 @@ use crate::commands::{
 
 pub(crate) static COMMANDS: &[Command] = &[
     // sha1... -> `FoundScripts`.
-    Command {
-        name: "_findscripts",
-        arity: -1,
-        flags: INTERNAL | READONLY | LEVEL_8 | FOR_CLIENT,
-        ..DEFAULT.read(Returns::Part, Pages::None, find)
-    },
+    DEFAULT
+        .with(LEVEL_8 | FOR_CLIENT)
+        .query("_findscripts", -1, find),
     // generation -> the group's generation afterwards.
-    Command {
-        name: "_flushscripts",
-        arity: 2,
-        flags: INTERNAL | WRITE | LEVEL_8,
-        ..DEFAULT.write(Change::Removes, Returns::Short, Pages::None, flush)
-    },
+    DEFAULT
+        .with(LEVEL_8)
+        .step("_flushscripts", 2, Change::Removes, flush),
     // generation text -> the reply of SCRIPT LOAD, or the group's generation if that is higher.
     Command {
         name: "_loadscript",

@@ -6,8 +6,9 @@
 use bailiwick_frame::Args;
 use bailiwick_ids::{Feature, Level};
 
+use crate::commands::flags::READONLY;
 use crate::commands::table::registry::find;
-use crate::commands::{Command, DEFAULT, Flag, Keys, NodeCommand, is_option};
+use crate::commands::{Command, DEFAULT, Keys, NodeCommand, is_option};
 
 /// Later commands that are never logged, and therefore lack the flag of a level.
 static ADDED: &[&[&str]] = &[
@@ -52,7 +53,7 @@ pub(super) fn refuses(command: &Command) -> bool {
 /// MIGRATE was a read of one key, which always failed.
 pub(super) static MIGRATE: Command = Command {
     name: "migrate",
-    flags: Flag::Readonly as u64,
+    flags: READONLY,
     keys: Keys::Range {
         first: 3,
         last: 3,

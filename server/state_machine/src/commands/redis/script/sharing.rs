@@ -8,10 +8,10 @@ use super::eval::parse_digest;
 use super::functions::{dump_libraries, restore};
 use super::store::Scripts;
 use super::{flags, payload};
-use crate::commands::flags::{INTERNAL, READONLY, WRITE};
+use crate::commands::flags::{INTERNAL, LEVEL_7, LEVEL_8, READONLY, WRITE};
 use crate::commands::{
-    Change, Command, DEFAULT, FanOut, Flag, Group, Handler, Keys, Outcome, Pages, ReadContext,
-    Returns, WriteContext, is_option, lookup_logged,
+    Change, Command, DEFAULT, FanOut, Group, Handler, Keys, Outcome, Pages, ReadContext, Returns,
+    WriteContext, is_option, lookup_logged,
 };
 
 /// Size of the version and the checksum with which a dump ends.
@@ -19,17 +19,12 @@ const TRAILER_BYTES: usize = 10;
 
 pub(crate) static COMMANDS: &[Command] = &[
     // sha1 -> the text of the script, or null.
-    Command {
-        name: "_scripttext",
-        arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level7 as u64,
-        ..DEFAULT.read(Returns::Part, Pages::None, script_text)
-    },
+    DEFAULT.with(LEVEL_7).query("_scripttext", 2, script_text),
     // -> the reply of FUNCTION DUMP, which itself is not served while a prefix is frozen.
     Command {
         name: "_libraries",
         arity: 1,
-        flags: INTERNAL | READONLY | Flag::Level8 as u64,
+        flags: INTERNAL | READONLY | LEVEL_8,
         ..DEFAULT.read(Returns::Part, Pages::None, |ctx, _, out| {
             out.bulk(&dump_libraries(ctx.scripts));
             Ok(())
@@ -39,7 +34,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_deletedat",
         arity: 2,
-        flags: INTERNAL | READONLY | Flag::Level8 as u64,
+        flags: INTERNAL | READONLY | LEVEL_8,
         ..DEFAULT.read(Returns::Part, Pages::None, |ctx, args, out| {
             match ctx.scripts.removals.libraries.time_ms(args.arg(1)) {
                 Some(time_ms) => out.integer(time_ms),
@@ -52,7 +47,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "_setlibraries",
         arity: 4,
-        flags: INTERNAL | WRITE | Flag::Level7 as u64,
+        flags: INTERNAL | WRITE | LEVEL_7,
         group: Group::Scripting,
         ..DEFAULT.write(
             Change::Removes,

@@ -8,10 +8,10 @@ use bailiwick_keyspace::SortedSet;
 
 use super::ROW;
 use super::remove::{End, SortedSetMultiPop};
-use crate::commands::flags::{BLOCKING, FAST, WRITE};
+use crate::commands::flags::{BLOCKING, FAST, MOVABLEKEYS, WRITE};
 use crate::commands::internal::block::{nothing_there, seconds};
 use crate::commands::{
-    Change, Command, EffectRule, Family, Flag, Keys, Outcome, Pages, Returns, Split, Timeout,
+    Change, Command, EffectRule, Family, Keys, Outcome, Pages, Returns, Split, Timeout,
     WriteContext, key_uses,
 };
 use crate::waiters::{AwaitedType, Awaits};
@@ -51,7 +51,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "bzmpop",
         arity: -5,
-        flags: WRITE | BLOCKING | Flag::Movablekeys as u64,
+        flags: WRITE | BLOCKING | MOVABLEKEYS,
         keys: Keys::counted(2),
         since: "7.0.0",
         complexity: "O(K)+O(M*log(N)) where K is the number of keys, N the size of the sorted set \

@@ -5,10 +5,10 @@ use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{References, Stream};
 
 use super::{ROW, id};
-use crate::commands::flags::{FAST, WRITE};
+use crate::commands::flags::{FAST, LEVEL_6, WRITE};
 use crate::commands::parse::integer;
 use crate::commands::{
-    Change, Command, CommandError, EffectRule, Event, Family, Flag, Outcome, Pages, Returns,
+    Change, Command, CommandError, EffectRule, Event, Family, Outcome, Pages, Returns,
     WriteContext, is_option, key_uses,
 };
 
@@ -22,7 +22,7 @@ const DELETED: i64 = 1;
 const REFERENCED: i64 = 2;
 
 const DELETION: Family = Family {
-    flags: WRITE | FAST | Flag::Level6 as u64,
+    flags: WRITE | FAST | LEVEL_6,
     since: "8.2.0",
     complexity: "O(G) for each entry, G being the number of groups.",
     effects: EffectRule::DELETED_ENTRIES,

@@ -10,8 +10,8 @@ use crate::commands::flags::{DENYOOM, FAST, REPEATABLE, WRITE};
 use crate::commands::key_change::class;
 use crate::commands::parse::integer;
 use crate::commands::{
-    Change, Command, CommandError, DEFAULT, EffectRule, Family, Flag, Keys, NodeCommand, Outcome,
-    Pages, Returns, WriteContext, is_option, key_uses,
+    Change, Command, CommandError, DEFAULT, EffectRule, Family, Keys, Outcome, Pages, Returns,
+    WriteContext, is_option, key_uses,
 };
 
 const NO_KEY: CommandError = CommandError::text(
@@ -102,14 +102,7 @@ static SUBCOMMANDS: &[Command] = &[
         key_uses: &[key_uses::TRIM],
         ..SUBCOMMAND.write(Change::Removes, Returns::Short, Pages::GROUP, destroy)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: Flag::Loading as u64 | Flag::Stale as u64,
-        keys: Keys::None,
-        summary: "Lists the subcommands.",
-        ..SUBCOMMAND.node(NodeCommand::Help)
-    },
+    SUBCOMMAND.help(ROW.since),
     Command {
         name: "setid",
         arity: -5,

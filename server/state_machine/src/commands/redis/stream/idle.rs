@@ -13,17 +13,15 @@ use bailiwick_keyspace::{Keyspace, StreamId};
 use super::ROW;
 use super::read::ReadRequest;
 use crate::commands::context::held;
-use crate::commands::flags::{INTERNAL, UNSYNCED, WRITE};
-use crate::commands::{
-    Change, Command, CommandError, Flag, Keys, Outcome, Pages, Returns, WriteContext,
-};
+use crate::commands::flags::{INTERNAL, LEVEL_6, UNSYNCED, WRITE};
+use crate::commands::{Change, Command, CommandError, Keys, Outcome, Pages, Returns, WriteContext};
 use crate::waiters::Waiter;
 
 /// The rows of this module.
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "_recheck",
     arity: -7,
-    flags: WRITE | INTERNAL | Flag::Level6 as u64 | UNSYNCED,
+    flags: WRITE | INTERNAL | LEVEL_6 | UNSYNCED,
     keys: Keys::Streams { from: 4 },
     since: "0.1.0",
     summary: "Lets consumers that wait for idle entries try again.",

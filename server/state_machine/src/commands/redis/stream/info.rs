@@ -11,8 +11,8 @@ use super::{ROW, bad_subcommand, lag, no_group_in};
 use crate::commands::flags::READONLY;
 use crate::commands::parse::integer;
 use crate::commands::{
-    Command, CommandError, DEFAULT, Family, Flag, Keys, NodeCommand, Outcome, Pages, ReadContext,
-    Returns, is_option, key_uses,
+    Command, CommandError, DEFAULT, Family, Keys, Outcome, Pages, ReadContext, Returns, is_option,
+    key_uses,
 };
 
 /// Default number of entries of each kind shown by FULL.
@@ -61,14 +61,7 @@ static SUBCOMMANDS: &[Command] = &[
         key_uses: &[key_uses::READ],
         ..SUBCOMMAND.read(Returns::Part, Pages::STREAM_GROUPS, groups)
     },
-    Command {
-        name: "help",
-        arity: 2,
-        flags: Flag::Loading as u64 | Flag::Stale as u64,
-        keys: Keys::None,
-        summary: "Lists the subcommands.",
-        ..SUBCOMMAND.node(NodeCommand::Help)
-    },
+    SUBCOMMAND.help(ROW.since),
     Command {
         name: "stream",
         arity: -3,
