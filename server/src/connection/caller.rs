@@ -1,11 +1,13 @@
 //! [`Caller`]: the client whose requests run, which every stage needs to know.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_group::proposal::ProposalRequest;
+use bailiwick_replication::GroupId;
 use bailiwick_services::acl::{AclLogContext, AclLogEntry};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::CertificateUser;
@@ -14,8 +16,9 @@ use bailiwick_state_machine::commands::{CommandError, CommandRef, find};
 
 use super::transaction::is_exec;
 use super::wire::renaming::unmarked;
-use crate::clients::{ClientFlag, bump};
+use crate::clients::{Client, ClientFlag, bump};
 use crate::commands::client_line;
+use crate::node::Node;
 use crate::session::Session;
 use crate::worker::Worker;
 
@@ -23,12 +26,15 @@ use crate::worker::Worker;
 /// dropped.
 pub(super) struct Caller {
     pub(super) worker: Rc<Worker>,
+    /// The node of the worker, and the client of the session.
+    pub(super) node: Arc<Node>,
+    pub(super) client: Arc<Client>,
     pub(super) session: Session,
 }
 
 impl Drop for Caller {
     fn drop(&mut self) {
-        let (node, client) = (&self.worker.node, &self.session.client);
+        let (node, client) = (&self.node, &self.client);
         node.pubsub
             .leave(&mut self.session.subscriptions, client.id);
         client.push_queue.close();
@@ -46,24 +52,24 @@ impl Caller {
     /// change that at any time.
     #[inline]
     pub(super) fn needs_attention(&self) -> bool {
-        self.worker.node.attention.any() || self.session.needs_attention()
+        self.node.attention.any() || self.session.needs_attention()
     }
 
     /// Whether the client was told to close; it does so after the reply in progress.
     pub(super) fn is_closing(&self) -> bool {
-        self.session.client.closing.load(Ordering::Acquire)
+        self.client.closing.load(Ordering::Acquire)
     }
 
     /// Shows a command as the client's last.
     #[inline]
     pub(super) fn note_command(&self, command: CommandRef) {
-        let last = &self.session.client.last_command;
+        let last = &self.client.last_command;
         last.store(command.id() as u16, Ordering::Relaxed);
     }
 
     /// Notes that any group may have answered the client.
     pub(super) fn note_detour(&self) {
-        self.session.client.reads.lock().is_vague = true;
+        self.client.reads.lock().is_vague = true;
     }
 
     /// Says in a proposal whose it is.
@@ -86,7 +92,7 @@ impl Caller {
         };
         Encoder::new(out, self.session.protocol).error(&text);
         self.session.end_caching(command);
-        self.worker.node.note_error(&text);
+        self.node.note_error(&text);
         if let Some(command) = command {
             bump(&self.worker.stats.commands[command.id()].rejected, 1);
         }
@@ -114,7 +120,7 @@ impl Caller {
     /// Counts the error of a command that ran.
     pub(super) fn count_failure(&self, command: CommandRef, text: &str) {
         bump(&self.worker.stats.commands[command.id()].failed, 1);
-        self.worker.node.note_error(text);
+        self.node.note_error(text);
     }
 
     /// Returns the reply of a command that ran; an error is counted.
@@ -130,13 +136,30 @@ impl Caller {
         })
     }
 
-    /// Counts and times a command that ran.
+    /// Counts a command that has taken this long, and offers it to the slow log.
+    pub(super) fn note_call(&self, call: (CommandRef, Args<'_>), nanos: u64, across: &[GroupId]) {
+        self.worker.stats.ran(call.0.id(), 1, nanos);
+        self.node
+            .note_slow(call, nanos / 1000, Some(&self.client), across);
+    }
+
+    /// The same for a command that ran here.
     pub(super) fn note_run(&self, command: CommandRef, args: Args<'_>, started: Instant) {
         let nanos = started.elapsed().as_nanos() as u64;
-        self.worker.stats.ran(command.id(), 1, nanos);
-        self.worker
-            .node
-            .note_duration(command, args, nanos, Some(&self.session.client));
+        self.note_call((command, args), nanos, &[]);
+        self.node.note_run_time(command, nanos);
+    }
+
+    /// The same for one that was sent to groups separately, wherever they are.
+    pub(super) fn note_asked(
+        &self,
+        call: (CommandRef, Args<'_>),
+        began: Instant,
+        across: &[GroupId],
+    ) {
+        let nanos = began.elapsed().as_nanos() as u64;
+        self.note_call(call, nanos, across);
+        self.node.note_wait(crate::latency::OTHER_GROUP, nanos);
     }
 
     /// Records a denied command, and returns the error for the client.
@@ -156,7 +179,7 @@ impl Caller {
         (reason, object): (Reason, Vec<u8>),
         command: CommandRef,
     ) {
-        let node = &self.worker.node;
+        let node = &self.node;
         let rule =
             node.rule_against(std::iter::once(&object[..]).filter(|_| reason == Reason::Key));
         let object = rule.map_or(object, |rule| format!("(withheld by {rule})").into_bytes());
@@ -166,7 +189,7 @@ impl Caller {
             context,
             object,
             username: self.session.login.user.name.clone(),
-            client: client_line(&self.session.client, clock::monotonic_ms(), Some(&name)),
+            client: client_line(&self.client, clock::monotonic_ms(), Some(&name)),
             time_ms: clock::now_ms(),
         };
         node.users.log.lock().add(entry);
@@ -176,7 +199,7 @@ impl Caller {
     /// user it is still the default one. Returns false if the user is off: it must not get the
     /// rights of another one instead.
     pub(super) fn log_in_by_certificate(&mut self, name: &str) -> bool {
-        let node = &self.worker.node;
+        let node = &self.node;
         if node.settings.load().tls.auth_clients_user == CertificateUser::Off {
             return true;
         }
@@ -193,7 +216,7 @@ impl Caller {
             context: AclLogContext::Toplevel,
             object: Vec::new(),
             username: name.to_owned(),
-            client: client_line(&self.session.client, now_ms, None),
+            client: client_line(&self.client, now_ms, None),
             time_ms: clock::now_ms(),
         };
         node.users.log.lock().add(entry);

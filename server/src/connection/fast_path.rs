@@ -10,7 +10,7 @@
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_group::proposal::{Item, ProposalOutcome, ProposalRequest, Target};
+use bailiwick_group::proposal::{Item, Target};
 use bailiwick_state_machine::commands::{CommandRef, lookup_simple};
 
 use super::caller::Caller;
@@ -23,7 +23,7 @@ use crate::session::ReplyMode;
 pub(super) fn run(
     caller: &Caller,
     pass: &mut Pass<'_>,
-    (request, outcome): (&mut ProposalRequest, &mut ProposalOutcome),
+
     max_items: usize,
     meter: Option<&mut Meter>,
 ) {
@@ -36,18 +36,13 @@ pub(super) fn run(
         return;
     }
     let last = match meter {
-        _ if !request.items.is_empty() => gather(caller, pass, request, max_items),
+        _ if !pass.request.items.is_empty() => gather(caller, pass, max_items),
         _ if session.reply_mode != ReplyMode::On => None,
         // Two loops, so that nodes that do not count pay nothing for it.
-        None => read(caller, pass, (request, outcome), |_, _, _, _| {}),
-        Some(meter) => read(
-            caller,
-            pass,
-            (request, outcome),
-            |routes, command, args, bytes| {
-                meter.count(routes, command, args, bytes);
-            },
-        ),
+        None => read(caller, pass, |_, _, _, _| {}),
+        Some(meter) => read(caller, pass, |routes, command, args, bytes| {
+            meter.count(routes, command, args, bytes);
+        }),
     };
     if let Some(command) = last {
         caller.note_command(command);
@@ -59,16 +54,13 @@ pub(super) fn run(
 fn read(
     caller: &Caller,
     pass: &mut Pass<'_>,
-    (request, outcome): (&ProposalRequest, &mut ProposalOutcome),
+
     mut count: impl FnMut(Option<&Routes>, CommandRef, Args<'_>, usize),
 ) -> Option<CommandRef> {
+    let (request, outcome) = (&*pass.request, &mut *pass.outcome);
     let (routes, quota) = (pass.routes.as_ref(), outcome.room.patient_quota());
     let (reached, last) = pass.reads.run_fast(
-        (
-            caller.session.database,
-            (&request.requests, &request.buffer),
-            pass.next,
-        ),
+        (caller.session.database, request, pass.next),
         &mut Encoder::limited(&mut outcome.replies, caller.session.protocol, &quota),
         |group, args| simple_command(caller, routes, group.into(), args),
         |command, error, out| caller.note_failure(command, error, out),
@@ -80,13 +72,9 @@ fn read(
 
 /// Adds requests to the proposal, and returns the last command.
 #[inline]
-fn gather(
-    caller: &Caller,
-    pass: &mut Pass<'_>,
-    request: &mut ProposalRequest,
-    max_items: usize,
-) -> Option<CommandRef> {
+fn gather(caller: &Caller, pass: &mut Pass<'_>, max_items: usize) -> Option<CommandRef> {
     let (database, mut next, mut last) = (caller.session.database, pass.next, None);
+    let request = &mut *pass.request;
     let room = max_items.saturating_sub(request.items.len());
     let end = request.requests.len().min(next.saturating_add(room));
     while next < end
@@ -94,11 +82,7 @@ fn gather(
         && let Some(command) = simple_command(caller, pass.routes.as_ref(), request.target, args)
         && pass.tied.as_mut().is_none_or(|it| it.admit(command, args))
     {
-        request.items.push(Item::Command {
-            request: next,
-            database,
-            command,
-        });
+        request.items.push(Item::command(next, database, command));
         (next, last) = (next + 1, Some(command));
     }
     pass.next = next;
@@ -115,9 +99,7 @@ fn simple_command(
 ) -> Option<CommandRef> {
     let (command, login) = (lookup_simple(args)?, &caller.session.login);
     // Other threads may change the node's conditions and the user's rules at any time.
-    if caller.worker.node.attention.any()
-        || !login.user.is_free() && is_denied(caller, command, args)
-    {
+    if caller.node.attention.any() || !login.user.is_free() && is_denied(caller, command, args) {
         return None;
     }
     let is_here = match routes {

@@ -4,7 +4,7 @@
 //! these in order and writes the replies, with one system call where possible. While it waits for a
 //! request it holds no buffer.
 //!
-//! [`stages`] is the way of a request. [`Connection`] only calls its parts in order; each part owns its
+//! `stages` is the way of a request. `Connection` only calls its parts in order; each part owns its
 //! state, and gets what else it needs as arguments.
 
 mod admission;
@@ -32,11 +32,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bailiwick_directory::cluster_file::Port;
-use bailiwick_frame::{Encoder, SHARED_MIN_BYTES};
+use bailiwick_frame::{Args, Encoder, SHARED_MIN_BYTES};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::acl::User;
+use bailiwick_state_machine::commands::Command;
 
 use crate::clients::{Client, ClientFlag, bump};
 use crate::session::Session;
@@ -137,6 +138,8 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         wire: Wire::new(worker, &client, stream, proposal.ticket, is_relayed),
         caller: Caller {
             worker: worker.clone(),
+            node: worker.node.clone(),
+            client: client.clone(),
             session,
         },
         proposal: ProposalSlot::new(proposal),
@@ -205,9 +208,7 @@ impl Connection {
     async fn serve(&mut self) -> Result<(), End> {
         self.wire.shake_hands(&mut self.caller).await?;
         self.wire.register_wakers().await;
-        self.wire
-            .receive(&mut self.caller, &mut self.proposal)
-            .await?;
+        self.receive().await?;
         loop {
             self.wire.set_busy(true);
             self.wire
@@ -229,28 +230,25 @@ impl Connection {
                 continue;
             }
             self.wire.rest(&mut self.proposal);
-            if self.caller.worker.node.attention.has(Condition::Closing) {
+            if self.caller.node.attention.has(Condition::Closing) {
                 return Err(End::Closed);
             }
             if self.wire.expects_long_request() {
                 Box::pin(self.wire.wait_to_receive(&self.caller.session)).await?;
             }
-            self.wire
-                .receive(&mut self.caller, &mut self.proposal)
-                .await?;
+            self.receive().await?;
         }
     }
 
     /// Parses and runs one pipeline. False if no other can follow without more bytes; the replies may
     /// then still have to be sent.
     async fn run_pipeline(&mut self) -> Result<bool, End> {
-        let settings = self.caller.worker.node.settings.load();
+        let settings = self.caller.node.settings.load();
         let query_limit = settings.client_query_buffer_limit_bytes as usize;
         let (sample_ratio, may_linger) = (settings.trace_sample_ratio.0, settings.request_linger);
         let has_renames = !settings.directives.renames.is_empty();
-        let mut parsed =
-            self.wire
-                .parse(&settings, &self.caller.session, &mut self.proposal.request);
+        let (wire, request) = (&mut self.wire, &mut self.proposal.request);
+        let mut parsed = wire.parse(&settings, &self.caller.session, request);
         drop(settings);
         if foreign::turn_away(&mut self.caller, &mut self.proposal) {
             return self.close().await.map(|()| false);
@@ -262,14 +260,12 @@ impl Connection {
             }
             let request = &mut self.proposal.request;
             if has_renames {
-                let consumed = self
-                    .wire
-                    .translate_names(request, *parsed.as_ref().unwrap_or(&0))?;
+                let consumed = wire.translate_names(request, *parsed.as_ref().unwrap_or(&0))?;
                 parsed = parsed.map(|_| consumed);
             }
             let read_buffer = match &mut parsed {
                 Ok(consumed) if *consumed >= SHARED_MIN_BYTES => {
-                    self.wire.share_read_buffer(request, consumed)
+                    wire.share_read_buffer(request, consumed)
                 }
                 _ => None,
             };
@@ -284,19 +280,14 @@ impl Connection {
         let consumed = match parsed {
             Ok(consumed) => consumed,
             Err(error) => {
-                let text = format!("ERR {error}");
-                self.caller.worker.node.note_error(&text);
-                Encoder::new(
-                    &mut self.proposal.outcome.replies,
-                    self.caller.session.protocol,
-                )
-                .error(&text);
+                let (text, out) = (format!("ERR {error}"), &mut self.proposal.outcome.replies);
+                self.caller.node.note_error(&text);
+                Encoder::new(out, self.caller.session.protocol).error(&text);
                 return self.close().await.map(|()| false);
             }
         };
-        let unparsed_bytes =
-            self.wire
-                .consume(&self.caller.session, &mut self.proposal.request, consumed)?;
+        let (session, request) = (&self.caller.session, &mut self.proposal.request);
+        let unparsed_bytes = self.wire.consume(session, request, consumed)?;
         if self.may_lend_socket() {
             return Ok(false);
         }
@@ -304,7 +295,7 @@ impl Connection {
         self.observers.trace = None;
         if unparsed_bytes > query_limit {
             bump(&self.caller.worker.stats.query_limit_disconnections, 1);
-            tracing::warn!(client = %self.caller.session.client.address, "query buffer limit exceeded");
+            tracing::warn!(client = %self.caller.client.address, "query buffer limit exceeded");
             return Err(End::Closed);
         }
         Ok(count > 0 && !self.proposal.request.buffer.is_empty())
@@ -318,13 +309,18 @@ impl Connection {
             && self.wire.may_lend(&self.proposal)
     }
 
+    /// Waits for bytes. Pushes are sent meanwhile.
+    fn receive(&mut self) -> impl Future<Output = Result<(), End>> {
+        self.wire.receive(&mut self.caller, &mut self.proposal)
+    }
+
     /// Writes the gathered replies. Requests that arrive meanwhile are appended to the buffer.
     async fn flush(&mut self) -> Result<(), End> {
         let (session, trace) = (&self.caller.session, self.observers.trace.as_deref_mut());
         self.wire
             .send_replies(session, &mut self.proposal, trace)
             .await?;
-        self.pushes.note_sent(&self.caller.session.client);
+        self.pushes.note_sent(&self.caller.client);
         Ok(())
     }
 
@@ -333,4 +329,9 @@ impl Connection {
         self.flush().await?;
         Err(End::Closed)
     }
+}
+
+/// The keys that a request names.
+fn keys_named<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    command.keys.indexes(args).map(move |at| args.arg(at))
 }

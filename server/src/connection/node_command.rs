@@ -1,5 +1,6 @@
 //! Running the commands that concern the connection or the node.
 
+use std::rc::Rc;
 use std::time::Instant;
 
 use bailiwick_frame::{Args, Encoder};
@@ -8,10 +9,10 @@ use bailiwick_state_machine::commands::{CommandRef, Handler, NodeCommand};
 use super::caller::Caller;
 use super::measure::hot_keys::count_keys;
 use super::routing::batches;
-use super::transaction;
-use super::transaction::watch;
-use crate::commands;
-use crate::commands::{Flow, NodeContext, NodeOutcome, Pending, Work};
+use super::transaction::{self, watch};
+use crate::commands::{self, Flow, NodeContext, NodeOutcome, Pending, Work};
+use crate::session::Session;
+use crate::worker::Worker;
 
 /// Runs such a command, other than EXEC.
 pub(super) fn run(
@@ -27,21 +28,36 @@ pub(super) fn run(
             NodeCommand::Unwatch => caller.session.unwatch(),
             NodeCommand::Watch if watch::try_here(caller, args)? => {}
             NodeCommand::Watch => return Ok(Flow::Pending(Pending::Watch)),
-            _ => {
-                let mut context = NodeContext {
-                    start_router: &|| batches::start_router(caller.worker.clone()),
-                    node: &caller.worker.node,
-                    session: &mut caller.session,
-                    command,
-                    args,
-                    out,
-                };
-                return commands::run(which, &mut context);
-            }
+            _ => return run_in(&caller.worker, &mut caller.session, (command, args), out),
         }
         Encoder::new(out, caller.session.protocol).ok();
         Ok(Flow::Continue)
     })
+}
+
+/// Runs the handler of a command in a session.
+pub(super) fn run_in(
+    worker: &Rc<Worker>,
+    session: &mut Session,
+    (command, args): (CommandRef, Args<'_>),
+    out: &mut Vec<u8>,
+) -> NodeOutcome {
+    let mut context = NodeContext {
+        start_router: &|| batches::start_router(worker.clone()),
+        node: &worker.node,
+        session,
+        command,
+        args,
+        out,
+    };
+    commands::run(node_command_of(command), &mut context)
+}
+
+fn node_command_of(command: CommandRef) -> NodeCommand {
+    match command.handler {
+        Handler::Node(which) => which,
+        _ => unreachable!("it was routed to the node"),
+    }
 }
 
 /// Runs a command by this handler, counts it, and ends its reply.
@@ -51,10 +67,7 @@ pub(super) fn run_with(
     out: &mut Vec<u8>,
     handler: impl FnOnce(&mut Caller, NodeCommand, &mut Vec<u8>) -> NodeOutcome,
 ) -> Flow {
-    let Handler::Node(which) = command.handler else {
-        unreachable!("it was routed to the node");
-    };
-    let (started, start) = (Instant::now(), out.len());
+    let (which, started, start) = (node_command_of(command), Instant::now(), out.len());
     let flow = handler(caller, which, out).unwrap_or_else(|error| {
         out.truncate(start);
         caller.note_failure(command, &error, out);

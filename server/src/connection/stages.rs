@@ -17,35 +17,30 @@
 //! *Invariant: no request overtakes a gathered one.* Whatever cannot join waits for the commit, and is
 //! then admitted again.
 
-use std::ops::ControlFlow;
-use std::ops::ControlFlow::{Break, Continue};
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Item, ProposalOutcome, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, FanOut, Handler, NodeCommand, ReadHandler, lookup,
-};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Handler, lookup};
 
-use super::admission::Obstacle;
+use super::admission::{self, Obstacle};
+use super::caller::Caller;
 use super::measure::hot_keys::count_keys;
 use super::measure::monitors::is_monitored;
 use super::measure::trace::sets_traceparent;
-use super::pipeline::Lookahead;
 use super::pipeline::overtaking::TiedKeys;
 use super::pipeline::scatter::Scatter;
-use super::pushes::{caching, track};
+use super::pipeline::{self, Gatherer};
+use super::pushes::{caching, ends_listening, track};
 use super::reads::Reads;
-use super::routing::Course;
-use super::wire::foreign;
-use super::wire::foreign::Foreign;
+use super::routing::{self, Course};
+use super::transaction::{self, is_exec};
+use super::wire::foreign::{self, Foreign};
 use super::wire::memory::check_evicted;
-use super::{
-    Connection, End, FLUSH_BYTES, admission, blocking, fast_path, node_command, pipeline, pushes,
-    routing, scripts, transaction,
-};
+use super::{Connection, End, FLUSH_BYTES, blocking, fast_path, node_command, scripts};
 use crate::commands::{Flow, Pending};
 use crate::session::ReplyMode;
 
@@ -65,8 +60,13 @@ enum Stop {
     Close,
 }
 
+/// Whether a pass goes on.
+type Progress<T = ()> = ControlFlow<Stop, T>;
+
 /// What the requests of one pass share.
 pub(super) struct Pass<'a> {
+    pub(super) request: &'a mut ProposalRequest,
+    pub(super) outcome: &'a mut ProposalOutcome,
     /// The index of the first request that has not been dealt with.
     pub(super) next: usize,
     /// `None` if this node's own group serves all keys.
@@ -74,8 +74,6 @@ pub(super) struct Pass<'a> {
     pub(super) reads: Reads<'a>,
     /// `None` on a node that runs alone, whose keys never move.
     pub(super) tied: Option<TiedKeys>,
-    /// Whether commands that need memory cannot be queued; `None` until a transaction asks.
-    lacks_memory: Option<bool>,
 }
 
 impl Connection {
@@ -90,12 +88,12 @@ impl Connection {
                 .await?;
             let (reached, stop) = self.pass(next);
             let first = std::mem::replace(&mut next, reached);
-            check_evicted(&self.caller.session.client)?;
+            check_evicted(&self.caller.client)?;
             if !self.proposal.request.items.is_empty() {
                 match &stop {
                     Stop::Scatter(scatter) => {
-                        Box::pin(self.while_pushing(None, async |it| it.scatter(scatter).await))
-                            .await?
+                        let read = async |it: &mut Self| it.scatter(scatter).await;
+                        Box::pin(self.while_pushing(None, read)).await?
                     }
                     _ => self.commit().await?,
                 }
@@ -127,11 +125,10 @@ impl Connection {
             {
                 Box::pin(self.supply_scripts(next)).await?;
             }
-            let missing_bytes = self.proposal.outcome.room.missing.take();
-            if missing_bytes > 0
-                || self.proposal.outcome.replies.len() >= FLUSH_BYTES
-                || !self.wire.splices.is_empty()
-            {
+            let outcome = &self.proposal.outcome;
+            let missing_bytes = outcome.room.missing.take();
+            let is_long = outcome.replies.len() >= FLUSH_BYTES;
+            if missing_bytes > 0 || is_long || !self.wire.splices.is_empty() {
                 self.flush().await?;
             }
             if missing_bytes > 0 {
@@ -145,78 +142,61 @@ impl Connection {
     /// Makes a pass from the request at `first` on. Returns the index of the first request that is left.
     fn pass(&mut self, first: usize) -> (usize, Stop) {
         let (worker, mut proposal) = (self.caller.worker.clone(), self.proposal.take());
-        let (request, outcome) = (&mut proposal.request, &mut proposal.outcome);
-        if outcome.replies.capacity() == 0 {
-            outcome.replies = worker.reply_buffers.take();
+        if proposal.outcome.replies.capacity() == 0 {
+            proposal.outcome.replies = worker.reply_buffers.take();
         }
-        let login = &mut self.caller.session.login;
-        // The password may have been removed since this client connected.
-        login.is_authenticated =
-            login.is_authenticated || worker.node.users.default_user().needs_no_password();
+        if !self.caller.session.login.is_authenticated {
+            // The password may have been removed since this client connected.
+            self.caller.session.login.is_authenticated =
+                worker.node.users.default_user().needs_no_password();
+        }
         let (core, routes) = (&worker.node.core, worker.node.core.routes());
         let group_replicas = core.group_replicas.all();
         let mut pass = Pass {
+            request: &mut proposal.request,
+            outcome: &mut proposal.outcome,
             next: first,
-            reads: Reads::new(&worker, &group_replicas, &self.caller.session),
+            reads: Reads::new(&worker, &group_replicas, Some(&self.caller.session)),
             tied: core.host().map(|_| TiedKeys::new(routes.is_some())),
             routes,
-            lacks_memory: None,
         };
+        let max_items = self.routing.resumption.max_items;
         let stop = loop {
-            let is_full = outcome.replies.len() >= FLUSH_BYTES && request.items.is_empty()
-                || request.items.len() >= self.routing.resumption.max_items;
-            let has_next = pass.next < request.requests.len() && !is_full;
+            let is_full = pass.outcome.replies.len() >= FLUSH_BYTES
+                && pass.request.items.is_empty()
+                || pass.request.items.len() >= max_items;
+            let has_next = pass.has_next() && !is_full;
             if self.caller.session.unconfirmed.is_some()
-                && !(has_next && self.shares_subscription_wait(pass.next, request.args(pass.next)))
+                && !(has_next && self.shares_subscription_wait(pass.next, pass.args()))
             {
                 break Stop::Wait(Pending::Heard);
             }
-            if !has_next {
+            if !has_next || !self.wire.splices.is_empty() {
                 break Stop::Commit;
             }
-            if let Break(stop) = self.step(&mut pass, request, outcome) {
+            if let Break(stop) = self.step(&mut pass) {
                 break stop;
             }
-            if !self.wire.splices.is_empty() {
-                break Stop::Commit;
-            }
-            if pass.next < request.requests.len() && self.admission.is_prepared() {
-                let (meter, max_items) = (
-                    self.observers.meter.as_deref_mut(),
-                    self.routing.resumption.max_items,
-                );
-                fast_path::run(
-                    &self.caller,
-                    &mut pass,
-                    (request, outcome),
-                    max_items,
-                    meter,
-                );
+            if pass.has_next() && self.admission.is_prepared() && self.wire.splices.is_empty() {
+                let meter = self.observers.meter.as_deref_mut();
+                fast_path::run(&self.caller, &mut pass, max_items, meter);
             }
         };
-        pass.reads.finish();
+        let next = pass.finish();
         self.scripting.end_pass();
+        self.transactions.lacks_memory = None;
         if let Some(meter) = &mut self.observers.meter {
             meter.flush();
         }
         self.proposal.put(proposal);
-        (pass.next, stop)
+        (next, stop)
     }
 
     /// Admits, routes and runs the next request.
     #[inline]
-    fn step(
-        &mut self,
-        pass: &mut Pass<'_>,
-        request: &mut ProposalRequest,
-        outcome: &mut ProposalOutcome,
-    ) -> ControlFlow<Stop> {
-        let (at, args, is_behind) = (
-            pass.next,
-            request.args(pass.next),
-            !request.items.is_empty(),
-        );
-        let found = lookup(args);
+    fn step(&mut self, pass: &mut Pass<'_>) -> Progress {
+        let (at, args) = (pass.next, pass.request.args(pass.next));
+        let (found, is_behind) = (lookup(args), !pass.request.items.is_empty());
         if let Ok(command) = &found {
             // As in Redis, it is the client's last command even if it waits, is queued or refused.
             self.caller.note_command(*command);
@@ -225,71 +205,55 @@ impl Connection {
             // The calls of the scripts that have run here go to monitors now.
             pass.reads.finish();
         }
-        let command = match self.lookahead(pass).admit(at, found, args) {
+
+        let command = match self.gatherer(&pass.routes).admit(at, found, args) {
             // A skipped reply has to be the only one of its proposal.
             Ok(command) if !(is_behind && self.caller.session.skips_reply()) => command,
-            Err(obstacle) if !is_behind => {
-                return self.meet(obstacle, pass, args, &mut outcome.replies);
-            }
-            _ => return Break(self.end_proposal(pass, request)),
+            Err(obstacle) if !is_behind => return self.meet(pass, obstacle),
+            _ => return Break(self.end_proposal(pass)),
         };
-        let course = self
-            .routing
-            .course(&self.caller, pass.routes.as_ref(), command, args);
+
+        let (caller, routes) = (&mut self.caller, pass.routes.as_ref());
+        let course = self.routing.course(caller, routes, command, args);
         let may_join = || match course {
             // The writes before a flush must have an earlier moment, or its undoing would lose them.
-            Ok(Course::Keyed(target)) => {
-                target == request.target && command.fan_out != FanOut::Flush
-            }
+            Ok(Course::Keyed(_)) if command.fan_out == FanOut::Flush => false,
+            Ok(Course::Keyed(target)) => target == pass.request.target,
             Ok(Course::Multi) => true,
-            Ok(Course::Node) => caching::may_overtake(&self.caller.session, command),
+            Ok(Course::Node) => caching::may_overtake(&caller.session, command),
             _ => false,
         };
         if is_behind && !may_join() {
-            return Break(self.end_proposal(pass, request));
+            return Break(self.end_proposal(pass));
         }
-        if !is_behind && is_monitored(&self.caller) {
-            self.observers.show_next(&self.caller, at, command, args);
+        if !is_behind && is_monitored(caller) {
+            self.observers.show_next(caller, at, command, args);
         }
-        let (node, session) = (&self.caller.worker.node, &self.caller.session);
-        node.audit_flush(&session.client, command, session.database);
+        caller
+            .node
+            .audit_flush(&caller.client, command, caller.session.database);
+
         match course {
-            Ok(Course::Keyed(target)) => {
-                return self.run_keyed(pass, (target, command), request, outcome);
+            Ok(Course::Keyed(target)) => self.run_keyed(pass, target, command),
+            Ok(Course::Blocking(group)) => self.run_blocking(pass, group, command),
+            Ok(Course::Multi) => self.run_multi(pass, command),
+            Ok(Course::Node) if is_behind => {
+                self.pushes.caching.run(caller, at, args);
+                pass.advance()
             }
-            Ok(Course::Blocking(group)) => {
-                return self.run_blocking(pass, (group, command), request, outcome);
-            }
-            Ok(Course::Multi) => {
-                return self.run_multi(pass, command, request, &mut outcome.replies);
-            }
-            Ok(Course::Node) if is_behind => self.pushes.caching.run(&mut self.caller, at, args),
-            Ok(Course::Node) => {
-                return self.run_on_node(pass, command, request, &mut outcome.replies);
-            }
-            Ok(Course::FanOut) => {
-                return match self.gather_batch(pass, request) {
-                    true => Break(Stop::Commit),
-                    false => pass.wait_behind(Pending::FanOut),
-                };
-            }
-            Ok(Course::LoneScript) => return pass.wait_behind(Pending::Script),
-            Err(redirect) => self.caller.refuse(&redirect, args, &mut outcome.replies),
+            Ok(Course::Node) => self.run_on_node(pass, command),
+            Ok(Course::FanOut) if self.gather_batch(pass) => Break(Stop::Commit),
+            Ok(Course::FanOut) => pass.wait_behind(Pending::FanOut),
+            Ok(Course::LoneScript) => pass.wait_behind(Pending::Script),
+            Err(redirect) => pass.refuse(&mut self.caller, &redirect),
         }
-        pass.next += 1;
-        Continue(())
     }
 
     /// Deals with a request that was not admitted. Nothing has been gathered.
     #[inline(never)]
-    fn meet(
-        &mut self,
-        obstacle: Obstacle,
-        pass: &mut Pass<'_>,
-        args: Args<'_>,
-        out: &mut Vec<u8>,
-    ) -> ControlFlow<Stop> {
-        let caller = &mut self.caller;
+    fn meet(&mut self, pass: &mut Pass<'_>, obstacle: Obstacle) -> Progress {
+        let (caller, args) = (&mut self.caller, pass.request.args(pass.next));
+        let out = &mut pass.outcome.replies;
         match obstacle {
             Obstacle::Unprepared => return Break(Stop::Commit),
             Obstacle::Unconfirmed => return Break(Stop::Confirm),
@@ -301,9 +265,8 @@ impl Connection {
             Obstacle::Refused(error) => {
                 // A client that will be redirected need not wait until this node has loaded.
                 let command = lookup(args).ok().filter(|_| error == CommandError::Loading);
-                let redirect =
-                    command.and_then(|it| self.routing.check_redirect(caller, it, args).err());
-                caller.turn_down(&redirect.unwrap_or(error), args, out);
+                let redirect = command.map(|it| self.routing.check_redirect(caller, it, args));
+                caller.turn_down(&redirect.and_then(Result::err).unwrap_or(error), args, out);
             }
             Obstacle::Denied(command, denied) => {
                 if is_monitored(caller) {
@@ -313,111 +276,78 @@ impl Connection {
             }
             Obstacle::InTransaction(command) => {
                 let redirect = self.routing.check_redirect(caller, command, args);
-                if let Err(error) =
-                    redirect.and_then(|()| transaction::queue(caller, command, args, out))
-                {
-                    caller.turn_down(&error, args, out);
-                }
+                let queued = redirect.and_then(|()| transaction::queue(caller, command, args, out));
+                queued.unwrap_or_else(|error| caller.turn_down(&error, args, out));
             }
             Obstacle::AsksAbout(script) => admission::answer_stats(caller, &script, args, out),
         }
-        pass.next += 1;
-        Continue(())
+        pass.advance()
     }
 
     /// Answers a request about keys from this node's state if that is enough, and else gathers it.
     #[inline]
-    fn run_keyed(
-        &mut self,
-        pass: &mut Pass<'_>,
-        (target, command): (Target, CommandRef),
-        request: &mut ProposalRequest,
-        outcome: &mut ProposalOutcome,
-    ) -> ControlFlow<Stop> {
-        let (at, database) = (pass.next, self.caller.session.database);
-        let (args, is_first) = (request.args(at), request.items.is_empty());
-        // Only the log checks the calls of a script against the rights of its user.
+    fn run_keyed(&mut self, pass: &mut Pass<'_>, target: Target, command: CommandRef) -> Progress {
+        let (database, is_first) = (self.caller.session.database, pass.request.items.is_empty());
+        // Only a proposal carries the rights of a script's user.
         let needs_rights = scripts::needs_rights(&self.caller, command);
         if let Some(group) = target.group().filter(|_| is_first && !needs_rights)
-            && let Some(handler) = pass.reads.handler(group, (database, command, args))
+            && self.read(pass, group, command)? == Some(true)
         {
-            pass.reads.prefetch(
-                (database, command),
-                (&request.requests, &request.buffer),
-                at,
-            );
-            if self.read(pass, group, (command, handler), args, outcome)? {
-                return Continue(());
-            }
+            return pass.advance();
         }
         pass.reads.finish();
+        let args = pass.request.args(pass.next);
         if is_first
-            && self.caller.worker.node.core.policies.may_have_limits()
+            && self.caller.node.core.policies.may_have_limits()
             && let Some(error) = admission::refusal_for_memory(&self.caller, target, command, args)
         {
-            self.caller.refuse(&error, args, &mut outcome.replies);
-            pass.next += 1;
-            return Continue(());
+            return pass.refuse(&mut self.caller, &error);
         }
-        if pass
-            .tied
-            .as_mut()
-            .is_some_and(|it| !it.admit(command, args))
+        if let Some(tied) = &mut pass.tied
+            && !tied.admit(command, args)
         {
-            return Break(self.end_proposal(pass, request));
+            return Break(self.end_proposal(pass));
         }
-        self.scripting.note_item(needs_rights);
-        let item = Item::Command {
-            request: at,
-            database,
-            command,
-        };
-        self.gather(pass, request, item, target, command.runs_script());
-        Continue(())
+        self.scripting.has_rights_to_add |= needs_rights;
+        let item = Item::command(pass.next, database, command);
+        self.gather(pass, item, target, command.runs_script())
     }
 
     /// Runs a request that may wait for its keys. A read first checks whether it has to.
-    fn run_blocking(
-        &mut self,
-        pass: &mut Pass<'_>,
-        (group, command): (GroupId, CommandRef),
-        request: &ProposalRequest,
-        outcome: &mut ProposalOutcome,
-    ) -> ControlFlow<Stop> {
-        let (args, session) = (request.args(pass.next), &mut self.caller.session);
-        let mut handler = None;
-        match command.is_write() {
-            true => session.marks.note_write(group.into()),
-            false => handler = pass.reads.handler(group, (session.database, command, args)),
+    fn run_blocking(&mut self, pass: &mut Pass<'_>, id: GroupId, command: CommandRef) -> Progress {
+        let mut has_looked = false;
+        if command.is_write() {
+            self.caller.session.marks.note_write(id.into());
+        } else if let Some(is_answered) = self.read(pass, id, command)? {
+            if is_answered {
+                return pass.advance();
+            }
+            has_looked = true;
         }
-        if let Some(handler) = handler
-            && self.read(pass, group, (command, handler), args, outcome)?
-        {
-            return Continue(());
-        }
-        self.pushes
-            .cache
-            .remember(&self.caller, Some(group.into()), command, args);
-        self.caller.session.end_caching(command);
-        pass.wait_behind(Pending::Keys {
-            has_looked: handler.is_some(),
-        })
+        let (caller, cache) = (&mut self.caller, &mut self.pushes.cache);
+        cache.remember(caller, Some(id.into()), command, pass.args());
+        caller.session.end_caching(command);
+        pass.wait_behind(Pending::Keys { has_looked })
     }
 
-    /// Answers the next request under the read lock of its group. False for a script that has to be
-    /// logged or takes too long, and for a request that would wait for keys. Stops if there is no room.
+    /// Runs the next request under the read lock of its group; `None` if that state will not do. False
+    /// if it has no reply: it would wait for keys, or its script has to be logged or takes too long.
+    /// Stops the pass if there is no room for the reply.
     #[inline]
     fn read(
         &mut self,
         pass: &mut Pass<'_>,
         group: GroupId,
-        (command, handler): (CommandRef, ReadHandler),
-        args: Args<'_>,
-        outcome: &mut ProposalOutcome,
-    ) -> ControlFlow<Stop, bool> {
+        command: CommandRef,
+    ) -> Progress<Option<bool>> {
         let (caller, session) = (&self.caller, &self.caller.session);
-        let (out, room) = (&mut outcome.replies, &outcome.room);
-        self.pushes.carry_before(&session.client, out.len(), out);
+        let (reads, args) = (&mut pass.reads, pass.request.args(pass.next));
+        let Some(handler) = reads.handler(group, (session.database, command, args)) else {
+            return Continue(None);
+        };
+        reads.prefetch((session.database, command), pass.request, pass.next);
+        let (out, room) = (&mut pass.outcome.replies, &pass.outcome.room);
+        self.pushes.carry_before(&caller.client, out.len(), out);
         let start = out.len();
         if session.tracking.is_some() {
             track::remember_here(caller, group.into(), command, args);
@@ -425,22 +355,14 @@ impl Connection {
         let quota = room.quota(!command.runs_script());
         let mut encoder = Encoder::limited(out, session.protocol, &quota);
         // Otherwise the replies are looked at, or encrypted in pieces of their own.
-        if self.wire.is_plain()
-            && self.observers.trace.is_none()
-            && session.reply_mode == ReplyMode::On
-        {
+        let is_sent_as_is = self.observers.trace.is_none() && session.reply_mode == ReplyMode::On;
+        if is_sent_as_is && self.wire.is_unencrypted() {
             encoder.splice_into(&mut self.wire.splices);
         }
-        let client = (Some(&*session.client), session.caching_client());
-        let Some(mut ran) = pass.reads.run(
-            (command, handler),
-            session.database,
-            args,
-            client,
-            &mut encoder,
-        ) else {
+        let (call, database) = ((command, handler), session.database);
+        let Some(mut ran) = reads.run(call, database, args, Some(session), &mut encoder) else {
             out.truncate(start);
-            return Continue(false);
+            return Continue(Some(false));
         };
         if encoder.is_cut() {
             encoder.rewind(start);
@@ -454,103 +376,78 @@ impl Connection {
             encoder.rewind(start);
             caller.note_failure(command, &error, out);
         }
-        let reply_bytes = out.len() - start + self.wire.splices.bytes();
-        if pass.reads.watches_fast() {
+        let bytes = out.len() - start + self.wire.splices.bytes();
+        if reads.watches_fast() {
             count_keys(
                 caller,
                 (command, args),
-                pass.reads.last_nanos,
-                reply_bytes,
+                reads.last_nanos,
+                bytes,
                 Some(group),
             );
         }
         if let Some(meter) = &mut self.observers.meter {
-            meter.count(pass.routes.as_ref(), command, args, reply_bytes);
+            meter.count(pass.routes.as_ref(), command, args, bytes);
         }
         self.caller.session.end_reply(out, start);
         self.caller.session.end_caching(command);
-        pass.next += 1;
-        Continue(true)
+        Continue(Some(true))
     }
 
     /// Gathers a transaction that has arrived whole as one item, or else begins to queue it.
     #[inline(never)]
-    fn run_multi(
-        &mut self,
-        pass: &mut Pass<'_>,
-        multi: CommandRef,
-        request: &mut ProposalRequest,
-        out: &mut Vec<u8>,
-    ) -> ControlFlow<Stop> {
+    fn run_multi(&mut self, pass: &mut Pass<'_>, multi: CommandRef) -> Progress {
         pass.reads.finish();
-        let (at, is_first) = (pass.next, request.items.is_empty());
-        if let Some(whole) = self.lookahead(pass).transaction_at(request, at) {
+        let (at, is_first) = (pass.next, pass.request.items.is_empty());
+        if let Some(whole) = self.gatherer(&pass.routes).transaction_at(pass.request, at) {
+            let (transaction, tied) = (whole.transaction, pass.tied.as_mut());
             if let Route::To(target) = whole.route
-                && (is_first || target == request.target)
-                && pass
-                    .tied
-                    .as_mut()
-                    .is_none_or(|it| it.admit_transaction(&whole.transaction))
+                && (is_first || target == pass.request.target)
+                && tied.is_none_or(|it| it.admit_transaction(&transaction))
             {
                 self.caller.note_command(whole.exec);
                 self.transactions.begin_exec(&self.caller.session, false);
-                let runs_script = whole.transaction.runs_script();
-                self.gather(
-                    pass,
-                    request,
-                    Item::Transaction(whole.transaction),
-                    target,
-                    runs_script,
-                );
-                return Continue(());
+                let runs_script = transaction.runs_script();
+                return self.gather(pass, Item::Transaction(transaction), target, runs_script);
             }
-            whole.transaction.recycle();
+            transaction.recycle();
         }
-        if !is_first {
-            return Break(self.end_proposal(pass, request));
-        }
-        match self.gather_batch(pass, request) {
-            true => Break(Stop::Commit),
-            false => self.run_on_node(pass, multi, request, out),
+        match is_first {
+            false => Break(self.end_proposal(pass)),
+            true if self.gather_batch(pass) => Break(Stop::Commit),
+            true => self.run_on_node(pass, multi),
         }
     }
 
     /// Runs a request about the connection or the node. If it needs a group, that part becomes an item.
-    fn run_on_node(
-        &mut self,
-        pass: &mut Pass<'_>,
-        command: CommandRef,
-        request: &mut ProposalRequest,
-        out: &mut Vec<u8>,
-    ) -> ControlFlow<Stop> {
+    fn run_on_node(&mut self, pass: &mut Pass<'_>, command: CommandRef) -> Progress {
         pass.reads.finish();
-        let (caller, args, start) = (&mut self.caller, request.args(pass.next), out.len());
-        pass.next += 1;
+        let (caller, pushes) = (&mut self.caller, &mut self.pushes);
         let Handler::Node(which) = command.handler else {
-            caller.refuse(&CommandError::arity(command.name), args, out);
-            return Continue(());
+            return pass.refuse(caller, &CommandError::arity(command.name));
         };
+        let (args, out) = (pass.request.args(pass.next), &mut pass.outcome.replies);
         // A transaction may have a CLIENT CACHING among its steps.
-        let caching_client = caller.session.caching_client();
-        let flow = match which {
-            NodeCommand::Exec => {
-                self.transactions
-                    .exec(caller, &mut self.pushes.cache, (command, args), out)
-            }
-            _ => node_command::run(caller, command, args, out),
+        let (start, caching_client) = (out.len(), caller.session.caching_client());
+        let flow = match is_exec(command) {
+            true => self
+                .transactions
+                .exec(caller, &mut pushes.cache, (command, args), out),
+            false => node_command::run(caller, command, args, out),
         };
+        pass.next += 1;
         pass.reads.renew(&caller.session);
         let stop = match flow {
             Flow::Continue => {
-                if pushes::ends_listening(which) {
-                    self.pushes.carry_before(&caller.session.client, start, out);
+                if ends_listening(which) {
+                    pushes.carry_before(&caller.client, start, out);
                 } else if caller.session.unconfirmed.is_none() {
-                    self.pushes.carry(&caller.session.client, out);
+                    pushes.carry(&caller.client, out);
                 }
                 sets_traceparent(command, args).then_some(Stop::Traceparent)
             }
             Flow::Propose(target, item) => {
-                transaction::gather(caller, request, (target, item), caching_client);
+                transaction::gather(caller, pass.request, (target, item), caching_client);
                 Some(Stop::Commit)
             }
             Flow::Pending(Pending::Exec) => return Break(Stop::Wait(Pending::Exec)),
@@ -563,96 +460,78 @@ impl Connection {
 
     /// Adds an item, which begins with the next request, to the proposal.
     #[inline]
-    fn gather(
-        &mut self,
-        pass: &mut Pass<'_>,
-        request: &mut ProposalRequest,
-        item: Item,
-        target: Target,
-        runs_script: bool,
-    ) {
-        if runs_script {
+    fn gather(&mut self, pass: &mut Pass<'_>, item: Item, to: Target, is_script: bool) -> Progress {
+        let (caller, request) = (&mut self.caller, &mut *pass.request);
+        if is_script {
             request.runs_script = true;
-            request.reader = request.reader.max(self.caller.session.caching_client());
+            request.reader = request.reader.max(caller.session.caching_client());
         }
-        if self.caller.session.tracking.is_some() {
-            self.pushes
-                .note_item(&mut self.caller, request, &item, target);
+        if caller.session.tracking.is_some() {
+            self.pushes.note_item(caller, request, &item, to);
         }
-        (pass.next, request.target) = (item.requests().end, target);
+        (pass.next, request.target) = (item.requests().end, to);
         request.items.push(item);
+        Continue(())
     }
 
     /// Ends the proposal before the next request, unless that and the following ones can share its
     /// commit or its round trip although they are for other groups.
     #[inline(never)]
-    fn end_proposal(&mut self, pass: &mut Pass<'_>, request: &mut ProposalRequest) -> Stop {
-        if pass.routes.is_none() || self.gather_batch(pass, request) {
+    fn end_proposal(&mut self, pass: &mut Pass<'_>) -> Stop {
+        if pass.routes.is_none() || self.gather_batch(pass) {
             return Stop::Commit;
         }
-        let (at, gathered) = (pass.next, request.items.len());
-        let Some(scatter) = self.lookahead(pass).gather_scattered(request, at) else {
+        let (at, gathered) = (pass.next, pass.request.items.len());
+        let Some(scatter) = self.gatherer(&pass.routes).scatter(pass.request, at) else {
             return Stop::Commit;
         };
+        let (caller, pushes, request) = (&mut self.caller, &mut self.pushes, &*pass.request);
         for (item, part) in request.items.iter().zip(&scatter.parts).skip(gathered) {
             // What lies between the items is CLIENT CACHING.
             for between in pass.next..item.requests().start {
-                self.pushes
-                    .caching
-                    .run(&mut self.caller, between, request.args(between));
+                pushes.caching.run(caller, between, request.args(between));
             }
-            self.pushes
-                .note_item(&mut self.caller, request, item, scatter.targets[*part]);
+            pushes.note_item(caller, request, item, scatter.targets[*part]);
             pass.next = item.requests().end;
         }
-        lookup(request.args(pass.next - 1))
-            .into_iter()
-            .for_each(|last| self.caller.note_command(last));
+        caller.note_command(pass.last_command());
         Stop::Scatter(Box::new(scatter))
     }
 
     /// Makes a batch across groups of the gathered items and the next requests, if that saves commits.
-    fn gather_batch(&mut self, pass: &mut Pass<'_>, request: &mut ProposalRequest) -> bool {
+    fn gather_batch(&mut self, pass: &mut Pass<'_>) -> bool {
         pass.reads.finish();
         // A batch has no span, and does not time its commands.
-        if self.observers.trace.is_some()
-            || self.caller.worker.node.hotkeys.is_on()
-            || !self.pushes.caching.is_empty()
-        {
+        let is_timed = self.observers.trace.is_some() || self.caller.node.hotkeys.is_on();
+        if is_timed || !self.pushes.caching.is_empty() {
             return false;
         }
-        let at = pass.next;
-        let Some(behind) = self.lookahead(pass).gather_batch(request, at) else {
+        let Some(behind) = self.gatherer(&pass.routes).batch(pass.request, pass.next) else {
             return false;
         };
-        lookup(request.args(behind - 1))
-            .into_iter()
-            .for_each(|last| self.caller.note_command(last));
-        self.transactions.begin_exec(&self.caller.session, false);
         pass.next = behind;
+        self.caller.note_command(pass.last_command());
+        self.transactions.begin_exec(&self.caller.session, false);
         true
     }
 
     #[inline]
-    fn lookahead<'a>(&'a mut self, pass: &'a mut Pass<'_>) -> Lookahead<'a> {
-        Lookahead {
+    fn gatherer<'a>(&'a mut self, routes: &'a Option<Routes>) -> Gatherer<'a> {
+        Gatherer {
             caller: &self.caller,
             admission: &self.admission,
             reply_room: &self.reply_room,
             routing: &mut self.routing,
             scripting: &mut self.scripting,
-            routes: pass.routes.as_ref(),
-            lacks_memory: &mut pass.lacks_memory,
+            routes: routes.as_ref(),
+            lacks_memory: &mut self.transactions.lacks_memory,
         }
     }
 
-    /// Has the gathered items answered, as soon as there is room for their replies.
+    /// The stage *commit*: has the gathered items answered, as soon as there is room for their replies.
     pub(super) async fn commit(&mut self) -> Result<(), End> {
-        let mut refusal = None;
-        if self
-            .reply_room
-            .cut_and_check(&self.caller, &mut self.proposal, self.routing.is_batch())
-        {
+        let (room, is_batch, mut refusal) = (&mut self.reply_room, self.routing.is_batch(), None);
+        if room.cut_and_check(&self.caller, &mut self.proposal, is_batch) {
             // Earlier replies must not wait with them.
             self.flush().await?;
             refusal = Box::pin(self.reply_room.wait(&self.caller, &self.proposal, None)).await?;
@@ -670,11 +549,9 @@ impl Connection {
         if let Some(summoned) = blocking::summon(&caller.worker, &slot.request) {
             Box::pin(blocking::await_summoned(summoned)).await;
         }
-        let (start, is_across) = (
-            slot.outcome.replies.len(),
-            self.routing.is_across(&slot.request),
-        );
-        slot.request.times_each = caller.worker.node.hotkeys.is_on();
+        let start = slot.outcome.replies.len();
+        let is_across = self.routing.is_across(&slot.request);
+        slot.request.times_each = caller.node.hotkeys.is_on();
         if slot.request.runs_script {
             self.scripting.prepare(caller, slot);
         }
@@ -685,13 +562,8 @@ impl Connection {
         let began_ns = caller.worker.batch_began_ns();
         let mut function_hold = None;
         if refusal.is_none() && scripts::has_queued_scripts(&slot.request) {
-            match Box::pin(scripts::prepare_transactions(
-                caller,
-                &slot.request,
-                is_across,
-            ))
-            .await
-            {
+            let prepared = scripts::prepare_transactions(caller, &slot.request, is_across);
+            match Box::pin(prepared).await {
                 Ok(hold) => function_hold = hold,
                 Err(error) => refusal = Some(error),
             }
@@ -706,11 +578,7 @@ impl Connection {
             let answered = caller.worker.submit(slot.take()).await;
             slot.put(answered);
             routing::note_marks(caller, cache, slot);
-            ended_ns = slot
-                .outcome
-                .unserved
-                .is_empty()
-                .then(|| caller.worker.answered_ns());
+            ended_ns = Some(caller.worker.answered_ns());
         }
         if is_monitored(caller) || !slot.outcome.calls.is_empty() {
             self.observers.show_answered(caller, slot);
@@ -718,10 +586,10 @@ impl Connection {
         cache.note_script_reads(caller, slot);
         if !slot.outcome.unserved.is_empty() {
             self.routing.reroute_unserved(caller, cache, slot).await;
+            ended_ns = None;
         }
         let elapsed_ns = ended_ns.unwrap_or_else(boot_ns) - began_ns;
-        if scripts::has_queued_scripts(&slot.request) && caller.worker.node.core.routes().is_some()
-        {
+        if scripts::has_queued_scripts(&slot.request) && caller.node.core.routes().is_some() {
             Box::pin(scripts::share_changes(caller, slot, start, function_hold)).await;
         }
         self.record(start, elapsed_ns);
@@ -729,31 +597,24 @@ impl Connection {
 
     /// Has the gathered reads answered by their groups, all at the same time.
     async fn scatter(&mut self, scatter: &Scatter) {
-        let (caller, whole, observers) =
-            (&mut self.caller, &mut *self.proposal, &mut self.observers);
+        let (caller, whole) = (&mut self.caller, &mut *self.proposal);
+        let (pushes, observers) = (&mut self.pushes, &mut self.observers);
         let start = whole.outcome.replies.len();
         if is_monitored(caller) {
             observers.show_gathered(caller, &mut whole.request);
         }
-        scatter
-            .read(
-                caller,
-                (&mut self.routing, &mut self.pushes.cache),
-                observers,
-                whole,
-            )
-            .await;
+        let rerouting = (&mut self.routing, &mut pushes.cache);
+        scatter.read(caller, rerouting, observers, whole).await;
         observers.count_traffic(&caller.worker, whole, start);
-        self.pushes
-            .caching
-            .answer(&mut caller.session, whole, start);
+        pushes.caching.answer(&mut caller.session, whole, start);
         pipeline::clear_items(&caller.worker, &mut whole.request);
     }
 
-    /// Tells each part what has become of the items, whose replies begin at `start`, and removes them.
+    /// The stage *record*: tells each part what has become of the items, whose replies begin at `start`, and removes them.
     #[inline]
     fn record(&mut self, start: usize, elapsed_ns: u64) {
         let (caller, proposal) = (&mut self.caller, &mut *self.proposal);
+        let (pushes, observers) = (&mut self.pushes, &mut self.observers);
         if cfg!(debug_assertions) {
             pipeline::check_replies(proposal, start);
         }
@@ -761,33 +622,61 @@ impl Connection {
             scripts::conclude(caller, proposal, start);
         }
         let is_across = self.routing.end_proposal(&proposal.request);
-        self.observers
-            .note_proposal(caller, proposal, start, elapsed_ns, is_across);
-        if !self.pushes.caching.is_empty() {
-            self.pushes
-                .caching
-                .answer(&mut caller.session, proposal, start);
+        observers.note_proposal(caller, proposal, start, elapsed_ns, is_across);
+        if !pushes.caching.is_empty() {
+            pushes.caching.answer(&mut caller.session, proposal, start);
         }
         let reply_bytes = proposal.outcome.replies.len().saturating_sub(start);
         self.reply_room
             .note_replies(proposal.request.items.len(), reply_bytes);
-        self.transactions
-            .conclude(caller, &mut proposal.outcome, start);
         pipeline::clear_items(&caller.worker, &mut proposal.request);
-        proposal.outcome.ran_here = false;
-        caller
-            .session
-            .end_reply(&mut proposal.outcome.replies, start);
+        let outcome = &mut proposal.outcome;
+        outcome.ran_here = false;
+        self.transactions.conclude(caller, outcome, start);
+        caller.session.end_reply(&mut outcome.replies, start);
         if proposal.request.listener == 0 {
-            self.pushes
-                .carry(&caller.session.client, &mut proposal.outcome.replies);
+            pushes.carry(&caller.client, &mut outcome.replies);
         }
     }
 }
 
 impl Pass<'_> {
+    #[inline]
+    fn has_next(&self) -> bool {
+        self.next < self.request.requests.len()
+    }
+
+    /// The arguments of the next request.
+    fn args(&self) -> Args<'_> {
+        self.request.args(self.next)
+    }
+
+    fn last_command(&self) -> CommandRef {
+        lookup(self.request.args(self.next - 1)).expect("it was admitted")
+    }
+
+    /// Goes on behind the next request, which has been dealt with.
+    #[inline]
+    fn advance(&mut self) -> Progress {
+        self.next += 1;
+        Continue(())
+    }
+
+    fn refuse(&mut self, caller: &mut Caller, error: &CommandError) -> Progress {
+        let args = self.request.args(self.next);
+        caller.refuse(error, args, &mut self.outcome.replies);
+        self.advance()
+    }
+
+    /// Releases the read lock, and returns the index of the first request that is left.
+    #[inline]
+    fn finish(mut self) -> usize {
+        self.reads.finish();
+        self.next
+    }
+
     /// Ends the pass behind the next request, which has to wait for its reply.
-    fn wait_behind(&mut self, pending: Pending) -> ControlFlow<Stop> {
+    fn wait_behind(&mut self, pending: Pending) -> Progress {
         self.next += 1;
         Break(Stop::Wait(pending))
     }

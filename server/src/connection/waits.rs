@@ -4,14 +4,15 @@
 use std::time::Duration;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_group::proposal::Proposal;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, NodeCommand, lookup};
 use bailiwick_state_machine::state::replace_reply;
 
-use super::blocking::BlockedClient;
+use super::blocking::{self, BlockedClient};
 use super::pushes::leave_moved_channels;
 use super::routing::resolve::resolve_prefixes;
 use super::transaction::watch;
-use super::{Connection, End, admission, blocking, migrate, node_command, scripts};
+use super::{Connection, End, admission, migrate, node_command, scripts};
 use crate::clients::ClientFlag;
 use crate::commands::Pending;
 use crate::session::ReplyMode;
@@ -21,14 +22,14 @@ impl Connection {
     #[inline]
     pub(super) async fn prepare_pipeline(&mut self, may_lack_scripts: bool) -> Result<(), End> {
         leave_moved_channels(&mut self.caller);
-        let (node, request) = (&self.caller.worker.node, &self.proposal.request);
+        let (node, request) = (&self.caller.node, &self.proposal.request);
         if node.pubsub.is_starting()
             && let Err(error) = Box::pin(admission::await_pubsub(node, request)).await
         {
             self.refuse_request(0, &error);
             return self.close().await;
         }
-        if self.caller.worker.node.core.may_lack_records() {
+        if self.caller.node.core.may_lack_records() {
             let resolve =
                 async |it: &mut Self| resolve_prefixes(&it.caller, &it.proposal.request).await;
             Box::pin(self.while_pushing(None, resolve)).await?;
@@ -46,19 +47,17 @@ impl Connection {
         next: usize,
         is_first: bool,
     ) -> Result<(), End> {
-        let has_limits = is_first && self.caller.worker.node.core.policies.may_have_limits();
-        if (has_limits || self.admission.lacks_turn(next))
-            && let Some(wait) =
-                self.admission
-                    .take_turns(&self.caller, &self.proposal.request, next)
+        let has_limits = is_first && self.caller.node.core.policies.may_have_limits();
+        let (admission, request) = (&mut self.admission, &self.proposal.request);
+        if (has_limits || admission.lacks_turn(next))
+            && let Some(wait) = admission.take_turns(&self.caller, request, next)
         {
             Box::pin(self.await_turns(wait)).await?;
         }
-        let has_tier = is_first && self.caller.worker.node.core.group_replicas.tier().is_used();
-        if (has_tier || self.admission.lacks_values(next))
-            && let Some(values) =
-                self.admission
-                    .find_cold_values(&self.caller, &self.proposal.request, next)
+        let has_tier = is_first && self.caller.node.core.group_replicas.tier().is_used();
+        let (admission, request) = (&mut self.admission, &self.proposal.request);
+        if (has_tier || admission.lacks_values(next))
+            && let Some(values) = admission.find_cold_values(&self.caller, request, next)
         {
             let fetch =
                 async |it: &mut Self| it.admission.fetch_values(&it.caller, next, &values).await;
@@ -88,23 +87,22 @@ impl Connection {
     pub(super) async fn await_confirmation(&mut self, at: usize) -> Result<bool, End> {
         self.flush().await?;
         let confirm = async |it: &mut Self| {
-            it.scripting
-                .confirm_call(&it.caller, &it.routing, it.proposal.request.args(at))
-                .await
+            let (scripting, args) = (&mut it.scripting, it.proposal.request.args(at));
+            scripting.confirm_call(&it.caller, &it.routing, args).await
         };
         let confirmed = self.while_pushing(None, confirm).await?;
-        Ok(confirmed
-            .map_err(|error| self.refuse_request(at, &error))
-            .is_ok())
+        if let Err(error) = &confirmed {
+            self.refuse_request(at, error);
+        }
+        Ok(confirmed.is_ok())
     }
 
     /// Whether a request runs before the wait for the subscriptions that precede it. It must have no
     /// effect that others could answer, and must not cause replies to be sent.
     #[cold]
     pub(super) fn shares_subscription_wait(&self, at: usize, args: Args<'_>) -> bool {
-        self.admission.check(&self.caller, at, lookup(args), args).is_ok_and(|command| {
-            matches!(command.handler, Handler::Node(it) if node_command::confirms(it) || it == NodeCommand::Ping)
-        })
+        let admitted = self.admission.check(&self.caller, at, lookup(args), args);
+        matches!(admitted.map(|it| it.handler), Ok(Handler::Node(it)) if node_command::confirms(it) || it == NodeCommand::Ping)
     }
 
     /// Waits for what the request at `at` has asked for.
@@ -115,12 +113,11 @@ impl Connection {
             Pending::Exec => return Box::pin(self.resume_exec(at)).await,
             _ => self.flush().await?,
         }
-        let client = self.caller.session.client.clone();
+        let client = self.caller.client.clone();
         if let Pending::Pause { until_ms } = pending {
             client.set(ClientFlag::Blocked, true);
-            let pause = async |it: &mut Self| {
-                admission::await_pause(&it.caller.worker.node, until_ms).await
-            };
+            let pause =
+                async |it: &mut Self| admission::await_pause(&it.caller.node, until_ms).await;
             Box::pin(self.while_pushing(None, pause)).await?;
             client.set(ClientFlag::Blocked, false);
             return Ok(());
@@ -131,16 +128,10 @@ impl Connection {
             pending,
             Pending::Keys { .. } | Pending::Script | Pending::FanOut
         );
+        let (room, call) = (&mut self.reply_room, (command, args));
         if uses_keys
-            && self
-                .reply_room
-                .check_single(caller, &self.proposal.request, (command, args))
-            && let Some(error) = Box::pin(self.reply_room.wait(
-                caller,
-                &self.proposal,
-                Some((command, args)),
-            ))
-            .await?
+            && room.check_single(caller, &self.proposal.request, call)
+            && let Some(error) = Box::pin(room.wait(caller, &self.proposal, Some(call))).await?
         {
             self.refuse_request(at, &error);
             return Ok(());
@@ -148,7 +139,7 @@ impl Connection {
         if uses_keys || matches!(pending, Pending::Watch | Pending::Migrate) {
             // Any node may answer these requests.
             caller.note_detour();
-            for group in caller.worker.node.core.group_replicas.all().keys() {
+            for group in caller.node.core.group_replicas.all().keys() {
                 caller.session.marks.note_answer((*group).into(), false);
             }
         }
@@ -168,11 +159,7 @@ impl Connection {
             Pending::Monitor => {
                 if !client.has(ClientFlag::Monitor) {
                     client.set(ClientFlag::Monitor, true);
-                    caller
-                        .worker
-                        .node
-                        .monitors
-                        .add(client, &caller.worker.node.attention);
+                    caller.node.monitors.add(client, &caller.node.attention);
                 }
                 Encoder::new(&mut self.proposal.outcome.replies, caller.session.protocol).ok();
                 Ok(())
@@ -205,11 +192,8 @@ impl Connection {
         let uses_keys = matches!(pending, Pending::Script | Pending::FanOut);
         let may_close = matches!(pending, Pending::Blocking(_));
         let work = async |it: &mut Self| {
-            let (caller, cache, args) = (
-                &mut it.caller,
-                &mut it.pushes.cache,
-                it.proposal.request.args(at),
-            );
+            let (caller, cache) = (&mut it.caller, &mut it.pushes.cache);
+            let args = it.proposal.request.args(at);
             let reply = match pending {
                 Pending::Blocking(work) => {
                     Box::pin(node_command::run_work(caller, command, args, work)).await
@@ -243,27 +227,22 @@ impl Connection {
         has_looked: Option<bool>,
     ) -> Result<(), End> {
         if command.is_write() {
-            self.pushes.cache.check_writes_later(
-                &self.caller,
-                command,
-                self.proposal.request.args(at),
-            );
+            let (cache, args) = (&mut self.pushes.cache, self.proposal.request.args(at));
+            cache.check_writes_later(&self.caller, command, args);
         }
         let reply = self.blocked_client().run(command, at, has_looked).await?;
         let replies = &mut self.proposal.outcome.replies;
         self.pushes
-            .carry_before(&self.caller.session.client, replies.len(), replies);
+            .carry_before(&self.caller.client, replies.len(), replies);
         self.add_reply(command, &reply);
         self.observers
             .count_separate(&self.caller.worker, &self.proposal, command, at);
         if self.caller.session.tracking.is_some() {
             // The invalidations that it has caused follow its reply.
-            self.caller.worker.node.pubsub.catch_up().await;
+            self.caller.node.pubsub.catch_up().await;
             self.pushes.cache.finish(&self.caller, true);
-            self.pushes.carry(
-                &self.caller.session.client,
-                &mut self.proposal.outcome.replies,
-            );
+            self.pushes
+                .carry(&self.caller.client, &mut self.proposal.outcome.replies);
         }
         Ok(())
     }
@@ -294,12 +273,11 @@ impl Connection {
     }
 
     fn refuse_request(&mut self, at: usize, error: &CommandError) {
-        let proposal = &mut *self.proposal;
-        self.caller.refuse(
-            error,
-            proposal.request.args(at),
-            &mut proposal.outcome.replies,
-        );
+        let Proposal {
+            request, outcome, ..
+        } = &mut *self.proposal;
+        self.caller
+            .refuse(error, request.args(at), &mut outcome.replies);
     }
 
     /// Appends the reply of a request that has run apart.

@@ -8,7 +8,7 @@ use bailiwick_state_machine::acl::{Denied, Rules, User};
 use bailiwick_state_machine::commands::{CommandRef, lookup_logged};
 
 /// The user of a connection.
-pub struct Login {
+pub struct ClientLogin {
     pub user: Arc<User>,
     /// True if the client may run commands.
     pub is_authenticated: bool,
@@ -16,7 +16,7 @@ pub struct Login {
     script_rules: RefCell<Option<(Arc<Rules>, String)>>,
 }
 
-impl Login {
+impl ClientLogin {
     /// The login of a client that has not sent a password.
     pub(super) fn new(user: Arc<User>) -> Self {
         Self {
@@ -32,11 +32,11 @@ impl Login {
         self.user.denies(command, args)
     }
 
-    /// Appends a call of a script to `wrapped`, behind `_AS` and the rights of the user. `withheld` are
+    /// Appends a call of a script to `wrapped`, behind the `wrapper` and the rights of the user. `withheld` are
     /// the node's rules for all scripts. Returns the command and the index of the new request.
     pub fn wrap_script(
         &self,
-        withheld: &str,
+        (wrapper, withheld): (&[u8], &str),
         args: Args<'_>,
         wrapped: &mut RequestBuf,
     ) -> (CommandRef, usize) {
@@ -46,7 +46,7 @@ impl Login {
             let text = restricted(&rules.permissions_for_log(), withheld);
             (rules, text)
         });
-        let front = [&b"_AS"[..], self.user.name.as_bytes(), text.as_bytes()];
+        let front = [wrapper, self.user.name.as_bytes(), text.as_bytes()];
         let at = wrapped.push(front.into_iter().chain(args.iter()));
         let command = lookup_logged(wrapped.get(at)).expect("the wrapper is ours");
         (command, at)

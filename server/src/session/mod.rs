@@ -18,7 +18,7 @@ use crate::clients::{Client, ClientFlag};
 use crate::notifications::Mode;
 use crate::pubsub::{Publication, Subscriptions, UnconfirmedSubscriptions};
 use crate::replicas::ReplicaOptions;
-use login::Login;
+use login::ClientLogin;
 use marks::Marks;
 
 /// Number of keys that each group has in a database.
@@ -96,7 +96,7 @@ pub struct Session {
     pub protocol: Protocol,
     /// The selected database.
     pub database: usize,
-    pub login: Login,
+    pub login: ClientLogin,
     /// The transaction between MULTI and EXEC.
     pub queued: Option<Queued>,
     /// Keys watched by WATCH.
@@ -141,7 +141,7 @@ impl Session {
             client,
             protocol: Protocol::Resp2,
             database: 0,
-            login: Login::new(user),
+            login: ClientLogin::new(user),
             queued: None,
             watched: Vec::new(),
             watched_in: Vec::new(),

@@ -312,3 +312,36 @@ fn all_nodes_read_a_user_alike_whatever_their_default_channels() {
         ));
     }
 }
+
+#[test]
+fn pipelined_scripts_are_checked_through_every_node_and_monitors_see_them_in_order() {
+    let cluster = start(Options::direct(4));
+    order(&cluster, 1, "ACL SETUSER app on >pw ~app:* +@all");
+    wait_for_all(&cluster, "app pw", "OK");
+    let call = |name, words| format!(r#"{name} "return redis.call(unpack(ARGV))" 0 {words}"#);
+    let reads = ["GET app:k", "GET secret"].map(|words| call("EVAL_RO", words));
+    let writes = ["SET app:k v", "SET secret v"].map(|words| call("EVAL", words));
+    for node in cluster.nodes() {
+        let (mut client, mut monitor) = (client_of(&cluster, node, "app pw"), cluster.lines(node));
+        assert_eq!(monitor.call("MONITOR"), "+OK");
+        for (scripts, allowed) in [(&writes, "+OK"), (&reads, "$1|v")] {
+            client.send(&format!("{0}\nSTRLEN app:k\n{0}", scripts.join("\n")));
+            let replies = [(); 5].map(|()| client.read());
+            assert_eq!([0, 2, 3].map(|at| &*replies[at]), [allowed, ":1", allowed]);
+            assert!([1, 4].iter().all(|at| replies[*at].starts_with("-NOPERM")));
+        }
+        // Only a member of the group learns what scripts have called.
+        if node == OUTSIDER {
+            continue;
+        }
+        client.call("ECHO end");
+        let lines = std::iter::repeat_with(|| monitor.read());
+        let shown = lines.map(|it| it.split('"').nth(1).unwrap().to_owned());
+        assert_eq!(
+            Vec::from_iter(shown.take_while(|it| it != "ECHO")).join(" "),
+            "EVAL SET EVAL STRLEN EVAL SET EVAL EVAL_RO GET EVAL_RO STRLEN EVAL_RO GET EVAL_RO"
+        );
+        let log = cluster.lines(node).call("ACL LOG");
+        assert!(log.contains("count|:4|") && log.contains("secret"), "{log}");
+    }
+}

@@ -27,6 +27,17 @@ pub enum Item {
 }
 
 impl Item {
+    /// The command of the request at this index.
+    #[must_use]
+    #[inline]
+    pub fn command(request: usize, database: usize, command: CommandRef) -> Self {
+        Self::Command {
+            request,
+            database,
+            command,
+        }
+    }
+
     /// Appends what precedes the item's own reply. Whoever answers an item begins with this,
     /// whether it runs or not.
     #[inline]

@@ -316,7 +316,7 @@ impl ProposalRequest {
 
     /// Whether it removes a blocked client, whom later pushes must not serve.
     pub(crate) fn ends_wait(&self) -> bool {
-        self.internal_command() == Some("_unblock")
+        matches!(&self.items[..], [Item::Command { command, .. }] if command.has(Flag::EndsWait))
     }
 
     /// The name of its only item, if that is an internal command.

@@ -6,7 +6,7 @@
 
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_group::group::{ROOT_GROUP, RunningScript, clock};
+use bailiwick_group::group::{RunningScript, clock};
 use bailiwick_group::proposal::Target;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, Flag, Handler, NodeCommand, RunningFunction, write_function_stats,
@@ -14,6 +14,7 @@ use bailiwick_state_machine::commands::{
 
 use super::Obstacle;
 use crate::connection::caller::Caller;
+use crate::connection::routing::route_now;
 
 /// Checks a request while a script runs.
 pub(super) fn check(caller: &Caller, command: CommandRef, args: Args<'_>) -> Result<(), Obstacle> {
@@ -24,7 +25,7 @@ pub(super) fn check(caller: &Caller, command: CommandRef, args: Args<'_>) -> Res
         && command.runs_script()
         && matches!(command.handler, Handler::Read(_));
     if is_stats && caller.session.queued.is_none() {
-        let groups = caller.worker.node.core.group_replicas.all();
+        let groups = caller.node.core.group_replicas.all();
         if let Some(script) = groups.values().find_map(|it| it.running_script()) {
             return Err(Obstacle::AsksAbout(Box::new(script)));
         }
@@ -37,17 +38,13 @@ fn busy(caller: &Caller, command: &CommandRef, args: Args<'_>) -> Option<Command
     if command.has(Flag::AllowBusy) {
         return None;
     }
-    let node = &caller.worker.node;
+    let node = &caller.node;
     match command.handler {
-        Handler::Read(_) | Handler::Write(_) => {
-            let target = match node.core.routes().map(|routes| routes.of(command, args)) {
-                None => ROOT_GROUP.into(),
-                Some(Route::To(target)) => target,
-                // The groups concerned answer for themselves.
-                Some(Route::Keyless | Route::Several) => return None,
-            };
-            busy_group(caller, target)
-        }
+        Handler::Read(_) | Handler::Write(_) => match route_now(node, command, args) {
+            Route::To(target) => busy_group(caller, target),
+            // The groups concerned answer for themselves.
+            Route::Keyless | Route::Several => None,
+        },
         Handler::Node(which) if shows_state(which) => node.core.group()?.busy(),
         Handler::Node(_) | Handler::Container => None,
     }
@@ -55,7 +52,7 @@ fn busy(caller: &Caller, command: &CommandRef, args: Args<'_>) -> Option<Command
 
 /// Returns the error if a script keeps a group of this node busy.
 pub(crate) fn busy_group(caller: &Caller, target: Target) -> Option<CommandError> {
-    caller.worker.node.core.group_replicas.get(target)?.busy()
+    caller.node.core.group_replicas.get(target)?.busy()
 }
 
 /// Answers FUNCTION STATS while a script runs in a group of this node.

@@ -55,7 +55,7 @@ impl Admission {
     ) -> Option<Box<Fetched>> {
         self.unfetched = None;
         use NodeCommand::{Auth, Discard, Exec, Hello, Readonly, Readwrite, Reset, Select};
-        let core = &caller.worker.node.core;
+        let core = &caller.node.core;
         let (groups, routes) = (core.group_replicas.all(), core.routes());
         let (mut fetched, mut database, mut locked) =
             (Fetched::default(), caller.session.database, None);
@@ -103,7 +103,7 @@ impl Admission {
                         let now_ms = || group.time_ms(state);
                         is_oversized |= !is_queued
                             && popped_bytes(&state.keyspace, database, &command, args, now_ms)
-                                .is_some_and(|it| !caller.session.client.memory.could_hold(it));
+                                .is_some_and(|it| !caller.client.memory.could_hold(it));
                         if is_oversized {
                             return;
                         }
@@ -150,7 +150,7 @@ impl Admission {
 
     /// Reads what [`Admission::find_cold_values`] has found, once there is memory for it.
     pub(crate) async fn fetch_values(&mut self, caller: &Caller, first: usize, fetched: &Fetched) {
-        let replicas = &caller.worker.node.core.group_replicas;
+        let replicas = &caller.node.core.group_replicas;
         let (mut unread, tier) = (fetched.values.unread().peekable(), replicas.tier());
         let patience = replicas.request_timeout();
         if (fetched.may_grow || unread.peek().is_some()) && replicas.lags_in_spilling() {

@@ -24,6 +24,7 @@ use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler,
 
 use super::caller::Caller;
 use super::pushes::{listens, runs_while_listening};
+use super::routing::route_now;
 use super::transaction::is_exec;
 use super::wire::foreign::is_http_header;
 use crate::node::Node;
@@ -104,7 +105,7 @@ impl Admission {
 /// Checks a request against the rare states of the node and of the session.
 #[inline(never)]
 fn check_conditions(caller: &Caller, command: CommandRef, args: Args<'_>) -> Result<(), Obstacle> {
-    let (node, session) = (&caller.worker.node, &caller.session);
+    let (node, session) = (&caller.node, &caller.session);
     if !session.login.is_authenticated && !command.has(Flag::NoAuth) {
         return Err(Obstacle::Refused(CommandError::text(
             "NOAUTH Authentication required.",
@@ -137,7 +138,7 @@ pub(super) async fn await_pause(node: &Node, until_ms: i64) {
 }
 
 fn paused_until_ms(caller: &Caller, command: &CommandRef, args: Args<'_>) -> Option<i64> {
-    let node = &caller.worker.node;
+    let node = &caller.node;
     if !node.attention.has(Condition::Paused) {
         return None;
     }
@@ -166,22 +167,19 @@ fn paused_until_ms(caller: &Caller, command: &CommandRef, args: Args<'_>) -> Opt
 /// Whether a request may change keys. A script declared as read-only cannot, and SCRIPT LOAD is
 /// logged without changing any.
 fn may_write(caller: &Caller, command: CommandRef, args: Args<'_>) -> bool {
-    if command.parent == "script" {
+    if command.changes_scripts() && !command.changes_libraries() {
         return false;
     }
     if !command.is_write() || !command.runs_script() {
         return command.is_write() || command.has(Flag::Write);
     }
-    let node = &caller.worker.node;
-    let routes = node.core.routes();
-    let target = match routes.map(|routes| routes.of(&command, args)) {
-        Some(Route::To(target)) => target,
+    let node = &caller.node;
+    let target = match route_now(node, &command, args) {
+        Route::To(target) => target,
         _ => ROOT_GROUP.into(),
     };
-    let group_replica = node.core.group_replicas.get(target);
-    let state = group_replica
-        .as_ref()
-        .and_then(|group_replica| group_replica.state_unless_held());
+    let group = node.core.group_replicas.get(target);
+    let state = group.as_ref().and_then(|it| it.state_unless_held());
     !state.is_some_and(|state| state.scripts.only_reads(&command, args))
 }
 

@@ -9,8 +9,7 @@ use std::time::Duration;
 use bailiwick_frame::Args;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{ProposalRequest, Target};
-use bailiwick_state_machine::commands;
-use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler};
+use bailiwick_state_machine::commands::{self, CommandError, CommandRef, Flag, Handler};
 
 use super::{Admission, Obstacle};
 use crate::connection::caller::Caller;
@@ -47,7 +46,7 @@ impl Admission {
         first: usize,
     ) -> Option<Duration> {
         self.throttled = None;
-        let core = &caller.worker.node.core;
+        let core = &caller.node.core;
         let (policies, len) = (core.policies(), request.requests.len());
         let rules = policies.rate_limits();
         let may_count = |at| {
@@ -77,7 +76,7 @@ impl Admission {
             }
             // Nobody may use up the turns of keys that are not theirs, and a restore is no tenant.
             if !matches!(command.handler, Handler::Read(_) | Handler::Write(_))
-                || command.name == "stagekey"
+                || commands::is_staged_key(&command)
                 || caller.session.login.denies(command, args).is_some()
             {
                 continue;
@@ -131,7 +130,7 @@ pub(crate) fn refusal_for_memory(
     command: CommandRef,
     args: Args<'_>,
 ) -> Option<CommandError> {
-    let core = &caller.worker.node.core;
+    let core = &caller.node.core;
     if !command.may_grow() || !core.policies().memory_limits().covers(args.get(1)?) {
         return None;
     }

@@ -23,10 +23,10 @@ use super::deadline::WaitDeadline;
 use super::taking::{Taking, WaitLength};
 use super::{BlockedClient, BlockedEvent, BlockingEnd, lookout};
 use crate::clients::ClientFlag;
-use crate::connection::End;
 use crate::connection::caller::Caller;
 use crate::connection::routing::across::runs_across;
 use crate::connection::routing::note_involved;
+use crate::connection::{End, keys_named};
 use crate::node::wait_lines::LinePlaces;
 
 /// A wait that is shorter may end before the verdict of an acknowledged transaction has arrived.
@@ -59,11 +59,11 @@ impl BlockedClient<'_> {
         self.caller.session.end_caching(command);
         match timeout_ms {
             Some(timeout_ms) => {
-                let deadline = WaitDeadline::after(&self.caller.worker.node, timeout_ms);
-                self.caller.session.client.set_taking(command.is_write());
+                let deadline = WaitDeadline::after(&self.caller.node, timeout_ms);
+                self.caller.client.set_taking(command.is_write());
                 let end = self.wait_across(taking, deadline).await;
-                self.caller.session.client.set_taking(false);
-                self.caller.session.client.end_blocking();
+                self.caller.client.set_taking(false);
+                self.caller.client.end_blocking();
                 end
             }
             None => {
@@ -80,10 +80,7 @@ impl BlockedClient<'_> {
         mut taking: Taking,
         deadline: Option<WaitDeadline>,
     ) -> Result<BlockingEnd, End> {
-        let (client, worker) = (
-            self.caller.session.client.clone(),
-            self.caller.worker.clone(),
-        );
+        let (client, worker) = (self.caller.client.clone(), self.caller.worker.clone());
         let has_waited = client.has(ClientFlag::Blocked);
         let length = match deadline {
             Some(deadline) if deadline.remaining() < BRIEF_WAIT => WaitLength::Brief,
@@ -179,9 +176,8 @@ impl BlockedClient<'_> {
     /// Notes where the request may have written.
     fn end_taking(&mut self, taking: &Taking, reply: Vec<u8>) -> BlockingEnd {
         let (command, args) = (taking.command, taking.args());
-        if let Some(routes) = self.caller.worker.node.core.routes() {
-            let keys = command.keys.indexes(args);
-            let groups: Vec<_> = keys.map(|at| routes.group_of(args.arg(at))).collect();
+        if let Some(routes) = self.caller.node.core.routes() {
+            let groups = Vec::from_iter(keys_named(&command, args).map(|it| routes.group_of(it)));
             note_involved(self.caller, self.cache, &groups, command.is_write());
         }
         BlockingEnd {

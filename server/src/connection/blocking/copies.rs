@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bailiwick_cluster::routing::blocked_request::WaitEvent;
-use bailiwick_frame::{Encoder, Protocol, RequestBuf};
+use bailiwick_frame::{Encoder, RequestBuf};
 use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{CommandRef, WantedCopies};
 
@@ -12,7 +12,7 @@ use super::deadline::WaitDeadline;
 use super::{BlockedClient, BlockedEvent};
 use crate::commands::copies::{Copies, KnownCopies, group_replica};
 use crate::connection::End;
-use crate::connection::routing::ask::{ask_on, prepared};
+use crate::connection::routing::ask::{ask_on, internal};
 use crate::node::Node;
 
 /// Interval between two looks at this node's group replicas; groups elsewhere are asked less often.
@@ -49,14 +49,9 @@ impl BlockedClient<'_> {
         let deadline = WaitDeadline::after(&worker.node, wanted.timeout_ms);
         let mut unblocked = false;
         hurry(&worker.node, &copies, &wanted);
-        if let Some(wakeup) = worker
-            .node
-            .core
-            .group_replicas
-            .wakeups
-            .register(self.caller.session.client.author())
-        {
-            self.caller.session.client.begin_blocking();
+        let wakeups = &worker.node.core.group_replicas.wakeups;
+        if let Some(wakeup) = wakeups.register(self.caller.client.author()) {
+            self.caller.client.begin_blocking();
             while !copies.suffice(&wanted) {
                 let is_elsewhere =
                     |seen: &KnownCopies| group_replica(&worker.node, seen.target).is_none();
@@ -81,7 +76,7 @@ impl BlockedClient<'_> {
                         continue;
                     }
                     BlockedEvent::Gone => {
-                        self.caller.session.client.end_blocking();
+                        self.caller.client.end_blocking();
                         return Err(End::Closed);
                     }
                 }
@@ -100,7 +95,7 @@ impl BlockedClient<'_> {
                     }
                 }
             }
-            self.caller.session.client.end_blocking();
+            self.caller.client.end_blocking();
         }
         let mut reply = Vec::new();
         let mut out = Encoder::new(&mut reply, self.caller.session.protocol);
@@ -125,15 +120,16 @@ impl BlockedClient<'_> {
             seen.total = 0;
             return;
         }
-        let mut internal_request = RequestBuf::default();
         let entry = seen.entry.map(|entry| entry.0.to_string());
-        let words = [&b"_COPIES"[..]].into_iter();
-        internal_request.push(words.chain(entry.iter().map(String::as_bytes)));
-        let database = self.caller.session.database;
-        let (ticket, mut asking, _) =
-            prepared(&worker, internal_request.get(0), database, Protocol::Resp2);
-        asking.request.target = seen.target;
-        let asked = ask_on(&worker, (ticket, asking));
+        let words = RequestBuf::of(
+            [&b"_COPIES"[..]]
+                .into_iter()
+                .chain(entry.iter().map(String::as_bytes)),
+        );
+        let asked = ask_on(
+            &worker,
+            internal(&worker, seen.target, &words, self.caller.session.database),
+        );
         let answered = match deadline {
             Some(deadline) => tokio::time::timeout(deadline.remaining(), asked).await.ok(),
             None => Some(asked.await),

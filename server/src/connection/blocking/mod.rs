@@ -145,21 +145,17 @@ impl BlockedClient<'_> {
         let args = self.proposal.request.args(at);
         let key = command.keys.indexes(args).next().map(|at| args.arg(at));
         let timeout_ms = timeout_of(&command, args, clock::now_ms());
-        let wakeup = worker
-            .node
-            .core
-            .group_replicas
-            .wakeups
-            .register(self.caller.session.client.author());
+        let wakeups = &worker.node.core.group_replicas.wakeups;
+        let wakeup = wakeups.register(self.caller.client.author());
         match (timeout_ms, key, wakeup) {
             (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
-                let session = (self.caller.session.client.id, database, protocol);
-                wakeup.set_recipient(self.caller.session.client.clone());
+                let session = (self.caller.client.id, database, protocol);
+                wakeup.set_recipient(self.caller.client.clone());
                 let wait = Waiting::new(&worker, wakeup, session, command, (args, key));
-                self.caller.session.client.set_taking(command.is_write());
+                self.caller.client.set_taking(command.is_write());
                 let done = self.wait_for_keys(wait, timeout_ms, has_looked).await;
-                self.caller.session.client.set_taking(false);
-                self.caller.session.client.end_blocking();
+                self.caller.client.set_taking(false);
+                self.caller.client.end_blocking();
                 done
             }
             // The request cannot wait, and its reply will say why.
@@ -182,7 +178,7 @@ impl BlockedClient<'_> {
         timeout_ms: u64,
         has_looked: bool,
     ) -> Result<BlockingEnd, End> {
-        let deadline = WaitDeadline::after(&self.caller.worker.node, timeout_ms);
+        let deadline = WaitDeadline::after(&self.caller.node, timeout_ms);
         // A wait without an end is logged only once anyway.
         let is_idle = std::mem::take(&mut self.caller.session.has_timed_out) && deadline.is_some();
         let (mut step, mut has_waited) = (wait.begin(has_looked, is_idle).await, false);
@@ -192,7 +188,7 @@ impl BlockedClient<'_> {
                     if has_waited && group.is_none() {
                         let request = wait.blocked_request().request();
                         // It is not refused any more, because a group may still have it as a waiter.
-                        check_evicted(&self.caller.session.client)?;
+                        check_evicted(&self.caller.client)?;
                         self.proposal.outcome.room.release();
                         Box::pin(self.reply_room.wait(
                             self.caller,
@@ -241,7 +237,7 @@ impl BlockedClient<'_> {
         deadline: Option<WaitDeadline>,
         look_after: Duration,
     ) -> Option<WaitEvent> {
-        let client = self.caller.session.client.clone();
+        let client = self.caller.client.clone();
         client.begin_blocking();
         let mut now = Instant::now();
         let mut look_at = now + look_after;
@@ -293,7 +289,7 @@ impl BlockedClient<'_> {
         deadline: Option<WaitDeadline>,
         look_after: Duration,
     ) -> BlockedEvent {
-        let client = self.caller.session.client.clone();
+        let client = self.caller.client.clone();
         let worker = self.caller.worker.clone();
         // The element that room was made for has gone to another client.
         self.proposal.outcome.room.release();

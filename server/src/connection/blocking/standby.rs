@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_cluster::routing::blocked_request::BlockedRequest;
-use bailiwick_frame::{ErrorCode, Protocol, RequestBuf};
+use bailiwick_frame::{ErrorCode, RequestBuf};
 use bailiwick_group::group::Group;
 use bailiwick_group::group::standby::{StandbyPlace, Summoned};
 use bailiwick_group::proposal::ProposalRequest;
 use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::CommandRef;
 
-use crate::connection::routing::ask::prepared;
+use crate::connection::routing::ask::ask_group;
 use crate::worker::Worker;
 
 /// Maximum time for which a write waits for summoned requests. Their connections may be stuck in
@@ -72,9 +72,7 @@ pub(super) async fn catch_up(worker: &Rc<Worker>, group: &Group) -> Result<bool,
     }
     // Any read would do. This one has no keys, so it shows in no statistics.
     let read = RequestBuf::of([&b"_COPIES"[..]]);
-    let (ticket, mut proposal, _) = prepared(worker, read.get(0), 0, Protocol::Resp2);
-    proposal.request.target = group.id().into();
-    let answered = ticket.submit(proposal).await;
+    let answered = ask_group(worker, group.id(), &read).await;
     let reply = &answered.outcome.replies;
     if ErrorCode::of_reply(reply) == Some(ErrorCode::ClusterDown) {
         return Err(reply.clone());

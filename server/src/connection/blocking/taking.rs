@@ -22,7 +22,7 @@ use bailiwick_state_machine::commands::{
 };
 use bailiwick_state_machine::state::ReadView;
 
-use super::waiting::{RECHECK_MAX, RECHECK_MIN};
+use super::waiting::recheck_after;
 use crate::connection::routing::ask::{ask, ask_to_take, nanos_of, prepared};
 use crate::connection::routing::join::leading;
 use crate::connection::routing::reroute::deadline;
@@ -150,7 +150,7 @@ impl Taking {
         let mut asking = prepared(&self.worker, words.get(0), self.database, self.protocol);
         let request = &mut asking.1.request;
         (request.author, request.client, request.is_atomic) = (self.author, self.client, true);
-        let answered = Box::pin(ask_to_take(&self.worker, asking, words.get(0))).await;
+        let answered = Box::pin(ask_to_take(&self.worker, asking)).await;
         self.nanos += nanos_of(&answered);
         let (reply, sources) = (answered.outcome.replies, self.sources());
         let is_of_group = matches!(sources.usage, SourceUse::ReadGroup { .. });
@@ -175,11 +175,10 @@ impl Taking {
             let words = RequestBuf::of(sources.words_for_stream(number));
             let words = recheck_of(&self.command, words.get(0))?;
             let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
-            u64::try_from(ReplyRef::integer(&answered.outcome.replies)?).ok()
+            ReplyRef::integer(&answered.outcome.replies).filter(|it| *it >= 0)
         });
         let wait_ms = leading(asked, |_| false).await.into_iter().flatten().min();
-        let wait = wait_ms.map_or(RECHECK_MAX, Duration::from_millis);
-        Some(wait.clamp(RECHECK_MIN, RECHECK_MAX))
+        Some(recheck_after(wait_ms))
     }
 
     pub(super) fn error_reply(&self, text: &str) -> Vec<u8> {

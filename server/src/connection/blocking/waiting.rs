@@ -12,7 +12,7 @@ use bailiwick_cluster::routing::abandoned_waiter::AbandonedWaiter;
 use bailiwick_cluster::routing::blocked_request::{
     BlockedRequest, BlockingContext, WaitEvent, WaitStep,
 };
-use bailiwick_frame::{Args, Protocol, RequestBuf};
+use bailiwick_frame::{Args, Protocol, ReplyRef, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::group::wakeups::Wakeup;
 use bailiwick_group::proposal::Proposal;
@@ -23,7 +23,7 @@ use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
 use super::standby::{StandingBy, catch_up};
-use crate::connection::routing::ask::{ask, ask_to_take, nanos_of, prepared};
+use crate::connection::routing::ask::{ask, ask_to_take, internal, nanos_of, prepared};
 use crate::connection::routing::join::all;
 use crate::connection::wire::memory::await_repayment;
 use crate::node::Shutdown;
@@ -33,8 +33,15 @@ use crate::worker::Worker;
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// Bounds of the time between two checks for idle entries, each of which is an entry in the log.
-pub(super) const RECHECK_MIN: Duration = Duration::from_millis(100);
-pub(super) const RECHECK_MAX: Duration = Duration::from_secs(5);
+const RECHECK_MIN: Duration = Duration::from_millis(100);
+const RECHECK_MAX: Duration = Duration::from_secs(5);
+
+/// The time until the next check for idle entries, if a group has named this one.
+pub(super) fn recheck_after(wait_ms: Option<i64>) -> Duration {
+    let wait_ms = wait_ms.and_then(|it| u64::try_from(it).ok());
+    let wait = wait_ms.map_or(RECHECK_MAX, Duration::from_millis);
+    wait.clamp(RECHECK_MIN, RECHECK_MAX)
+}
 
 /// A request that may wait in a group's state.
 pub(crate) struct Waiting {
@@ -110,7 +117,7 @@ impl Waiting {
             None => {
                 let mut asking = prepared(&worker, words.get(0), self.database, self.protocol);
                 asking.1.request.client = self.client;
-                let answered = ask_to_take(&worker, asking, words.get(0)).await;
+                let answered = ask_to_take(&worker, asking).await;
                 self.nanos += nanos_of(&answered);
                 answered
             }
@@ -176,14 +183,7 @@ impl Waiting {
             return;
         };
         let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
-        let reply = String::from_utf8_lossy(&answered.outcome.replies);
-        let wait_ms = reply
-            .strip_prefix(':')
-            .and_then(|it| it.trim_end().parse().ok());
-        *due = Instant::now()
-            + wait_ms
-                .map_or(RECHECK_MAX, Duration::from_millis)
-                .clamp(RECHECK_MIN, RECHECK_MAX);
+        *due = Instant::now() + recheck_after(ReplyRef::integer(&answered.outcome.replies));
     }
 
     pub(super) fn happened(&mut self, event: WaitEvent) -> WaitStep {
@@ -250,8 +250,7 @@ pub(super) async fn ask_after(
     words: &RequestBuf,
     group: GroupId,
 ) -> Box<Proposal> {
-    let (ticket, mut proposal, _) = prepared(worker, words.get(0), 0, Protocol::Resp2);
-    proposal.request.target = group.into();
+    let (ticket, mut proposal) = internal(worker, group.into(), words, 0);
     loop {
         proposal = ticket.submit(proposal).await;
         // The long replies of other clients have filled the answer.

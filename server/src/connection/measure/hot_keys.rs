@@ -20,14 +20,10 @@ pub(crate) fn count_keys(
     reply_bytes: usize,
     read_in: Option<GroupId>,
 ) {
-    let hotkeys = &caller.worker.node.hotkeys;
+    let hotkeys = &caller.node.hotkeys;
     if hotkeys.is_on()
         && let Some((command, args)) = as_sent(command, args)
-        && caller
-            .worker
-            .node
-            .rule_against(args.iter().skip(1))
-            .is_none()
+        && caller.node.rule_against(args.iter().skip(1)).is_none()
     {
         hotkeys.count(command, args, Usage::of(args, nanos, reply_bytes), read_in);
     }
@@ -50,14 +46,10 @@ pub(crate) fn count_item_keys(caller: &Caller, proposal: &mut Proposal, start: u
     };
     for (item, replies) in item_replies(proposal, start) {
         match item {
-            Item::Command {
-                request, command, ..
-            } => {
-                count(
-                    (*command, asked.args(*request)),
-                    Some(*request),
-                    replies.len(),
-                );
+            Item::Command { .. } => {
+                for call in asked.commands_of(item) {
+                    count(call, item.first_request(), replies.len());
+                }
             }
             // Other replies say that the transaction has not run.
             Item::Transaction(transaction) if matches!(replies, [b'*', b'0'..=b'9', ..]) => {

@@ -48,7 +48,7 @@ impl Observers {
         self.shown_until = 0;
         self.sample(caller, proposal, 0, ratio);
         bump(&worker.stats.processed, count);
-        bump(&caller.session.client.commands, count);
+        bump(&caller.client.commands, count);
         if worker.node.core.surveys.is_on() && caller.session.login.is_authenticated {
             survey::count(&worker.node, &proposal.request);
         }

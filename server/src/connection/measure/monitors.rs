@@ -19,7 +19,7 @@ use crate::node::redact;
 /// Whether there are monitors.
 #[inline]
 pub(crate) fn is_monitored(caller: &Caller) -> bool {
-    caller.worker.node.attention.has(Condition::Monitored)
+    caller.node.attention.has(Condition::Monitored)
 }
 
 impl Observers {
@@ -32,7 +32,7 @@ impl Observers {
         command: CommandRef,
         args: Args<'_>,
     ) {
-        let (node, client) = (&caller.worker.node, &caller.session.client);
+        let (node, client) = (&caller.node, &caller.client);
         // The next thing that a monitor reads after its own RESET must be the reply.
         if matches!(command.handler, Handler::Node(NodeCommand::Reset))
             && client.has(ClientFlag::Monitor)
@@ -50,11 +50,8 @@ impl Observers {
     #[cold]
     pub(crate) fn show_gathered(&mut self, caller: &Caller, request: &mut ProposalRequest) {
         let runs_script = |item: &&Item| request.commands_of(item).any(|it| it.0.runs_script());
-        let last = request
-            .items
-            .iter()
-            .find(runs_script)
-            .or(request.items.last());
+        let items = &request.items;
+        let last = items.iter().find(runs_script).or(items.last());
         self.show_until(caller, request, last.map_or(0, |it| it.requests().end));
         request.itemizes_calls |= request.runs_script && request.items.len() > 1;
     }
@@ -62,7 +59,7 @@ impl Observers {
     /// Shows the other items of an answered proposal, and the calls of its scripts.
     #[cold]
     pub(crate) fn show_answered(&mut self, caller: &Caller, proposal: &mut Proposal) {
-        let (node, request) = (&caller.worker.node, &proposal.request);
+        let (node, request) = (&caller.node, &proposal.request);
         let limits = node.settings.load().client_output_buffer_limit;
         let mut calls = std::mem::take(&mut proposal.outcome.calls)
             .into_iter()
@@ -82,9 +79,7 @@ impl Observers {
         let first = request.items.first().map_or(end, |it| it.requests().start);
         for at in first.max(self.shown_until)..end {
             let args = request.requests.args(at, &request.buffer);
-            lookup(args)
-                .into_iter()
-                .for_each(|command| show(caller, command, args));
+            show(caller, lookup(args).expect("it was admitted"), args);
         }
         self.shown_until = self.shown_until.max(end);
     }
@@ -97,7 +92,7 @@ pub(crate) fn show(caller: &Caller, command: CommandRef, args: Args<'_>) {
     if command.has(Flag::SkipMonitor) && !command.runs_script() || command.has(Flag::Admin) {
         return;
     }
-    let (node, session) = (&caller.worker.node, &caller.session);
+    let (node, session) = (&caller.node, &caller.session);
     redact::with_shown(&command, args, |args| {
         let (limits, address) = (
             node.settings.load().client_output_buffer_limit,

@@ -10,7 +10,7 @@
 //! Not measured here: the time that a blocking command waits for keys, which Redis does not count
 //! either, and reads that this node answers at once (`reads`).
 
-use std::time::Instant;
+use std::iter::from_fn;
 
 use bailiwick_frame::{Args, ReplyRef};
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest};
@@ -61,14 +61,11 @@ impl Observers {
         if waited / 1_000_000 >= event_ms {
             worker.node.note_wait(cause(caller, request), waited);
         }
-        for timing in outcome
-            .timings
-            .iter()
-            .filter(|it| it.nanos / it.calls / 1_000_000 >= event_ms)
-        {
-            worker
-                .node
-                .note_run_time(timing.command, timing.nanos / timing.calls);
+        for timing in &outcome.timings {
+            let nanos = timing.nanos / timing.calls;
+            if nanos / 1_000_000 >= event_ms {
+                worker.node.note_run_time(timing.command, nanos);
+            }
         }
         if (waited + ran) / 1000 >= slow_us {
             note_slow_items(caller, proposal, waited);
@@ -87,34 +84,25 @@ fn note_slow_items(caller: &Caller, proposal: &Proposal, waited_ns: u64) {
     let offer = |(command, args), nanos: u64, across: &[GroupId]| {
         let sent = as_sent(command, args).unwrap_or((command, args));
         caller
-            .worker
             .node
-            .note_slow(sent, nanos / 1000, Some(&caller.session.client), across);
+            .note_slow(sent, nanos / 1000, Some(&caller.client), across);
     };
-    let mut timings = outcome
-        .timings
-        .iter()
-        .filter(|it| it.request.is_some())
-        .peekable();
+    let timings = outcome.timings.iter().filter(|it| it.request.is_some());
+    let mut timings = timings.peekable();
     let mut wait = Some((waited_ns, &outcome.involved[..]));
     for item in &request.items {
-        let timing = timings.next_if(|it| it.request == item.first_request());
+        let timing = from_fn(|| timings.next_if(|it| it.request <= item.first_request())).last();
+        let ran_ns = timing.map(|it| it.nanos / it.calls);
         let is_transaction = matches!(item, Item::Transaction(_));
         if is_transaction && let Some(multi) = item.first_request().map(|at| request.args(at)) {
-            lookup(multi)
-                .into_iter()
-                .for_each(|command| offer((command, multi), 0, &[]));
+            offer((lookup(multi).expect("it was admitted"), multi), 0, &[]);
         }
         // A transaction is logged as its first command.
         if let Some(first) = request.commands_of(item).next()
-            && (timing.is_some() || is_transaction || wait.is_some())
+            && (ran_ns.is_some() || is_transaction || wait.is_some())
         {
             let (waited_ns, across) = wait.take().unwrap_or_default();
-            offer(
-                first,
-                waited_ns + timing.map_or(0, |it| it.nanos / it.calls),
-                across,
-            );
+            offer(first, waited_ns + ran_ns.unwrap_or(0), across);
         }
     }
 }
@@ -127,38 +115,16 @@ pub(crate) fn note_separate(
     nanos: u64,
     across: &[GroupId],
 ) {
-    let (worker, client) = (&caller.worker, Some(&*caller.session.client));
-    worker.stats.ran(command.id(), 1, nanos);
-    worker
-        .node
-        .note_slow((command, args), nanos / 1000, client, across);
-    worker.node.note_run_time(command, nanos);
+    caller.note_call((command, args), nanos, across);
+    caller.node.note_run_time(command, nanos);
     if let Some(text) = ReplyRef::error(reply) {
         caller.count_failure(command, &String::from_utf8_lossy(text));
     }
 }
 
-/// Counts and times a request that was sent to groups separately, wherever they are.
-pub(crate) fn note_asked(
-    caller: &Caller,
-    command: CommandRef,
-    args: Args<'_>,
-    began: Instant,
-    across: &[GroupId],
-) {
-    let worker = &caller.worker;
-    let nanos = began.elapsed().as_nanos() as u64;
-    worker.stats.ran(command.id(), 1, nanos);
-    let client = Some(&*caller.session.client);
-    worker
-        .node
-        .note_slow((command, args), nanos / 1000, client, across);
-    worker.node.note_wait(latency::OTHER_GROUP, nanos);
-}
-
 /// Returns the latency event for what a client has waited for.
 fn cause(caller: &Caller, request: &ProposalRequest) -> &'static str {
-    let group = caller.worker.node.core.group_replicas.get(request.target);
+    let group = caller.node.core.group_replicas.get(request.target);
     let member = group.filter(|group| group.standing().serves());
     match member {
         Some(group) if group.group_replica().is_none() => latency::DISK,

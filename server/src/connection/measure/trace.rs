@@ -88,7 +88,7 @@ impl Observers {
         ratio: f64,
     ) {
         if caller.worker.is_tracing {
-            let parent = *caller.session.client.traceparent.lock();
+            let parent = *caller.client.traceparent.lock();
             if parent.map_or_else(|| fastrand::f64() < ratio, |parent| parent.is_sampled) {
                 self.begin_trace(caller, proposal, first, parent.map(|parent| parent.context));
             }
@@ -104,7 +104,7 @@ impl Observers {
                 span.name = name_of(proposal, trace.requests.clone()).into();
             }
         }
-        let ratio = caller.worker.node.settings.load().trace_sample_ratio;
+        let ratio = caller.node.settings.load().trace_sample_ratio;
         self.sample(caller, proposal, at + 1, ratio.0);
     }
 
@@ -125,10 +125,10 @@ impl Observers {
         span.kind = SpanKind::Server;
         span.add_text("db.system.name", "redis");
         span.add_text("db.namespace", caller.session.database.to_string());
-        span.add_text("bailiwick.client", caller.session.client.address.clone());
+        span.add_text("bailiwick.client", caller.client.address.clone());
         current_span::set(Some(span.context));
         self.trace = Some(Box::new(PipelineTrace {
-            tracer: caller.worker.node.core.tracer().clone(),
+            tracer: caller.node.core.tracer().clone(),
             span: Some(span),
             requests,
             replies_at: proposal.outcome.replies.len(),

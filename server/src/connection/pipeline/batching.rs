@@ -11,9 +11,11 @@ use bailiwick_cluster::transaction::BatchFit;
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest, Target};
-use bailiwick_state_machine::commands::{CommandRef, Flag, Handler, Keys, lookup};
+use bailiwick_state_machine::commands::{
+    CommandRef, Flag, Handler, Keys, ScriptCall, is_staged_key, lookup,
+};
 
-use super::{Lookahead, is_multi};
+use super::{Gatherer, is_multi};
 use crate::clients::ClientFlag;
 use crate::connection::measure::monitors::is_monitored;
 use crate::connection::routing::lane;
@@ -23,16 +25,11 @@ use crate::node::lanes::MAX_BATCH_STEPS;
 /// Least number of requests that are looked at.
 const MIN_LOOK_AHEAD: usize = 8;
 
-impl Lookahead<'_> {
+impl Gatherer<'_> {
     /// Adds the requests from `at` on to the gathered items, whatever their groups, and returns the
     /// index behind them. `None` if that would save nothing; the proposal is unchanged then.
     #[inline(never)]
-    pub(crate) fn gather_batch(
-        &mut self,
-
-        request: &mut ProposalRequest,
-        at: usize,
-    ) -> Option<usize> {
+    pub(crate) fn batch(&mut self, request: &mut ProposalRequest, at: usize) -> Option<usize> {
         let first = request
             .items
             .first()
@@ -41,11 +38,9 @@ impl Lookahead<'_> {
             || first + 1 == request.requests.len()
             || !self.routing.resumption.may_batch(first)
             || !self.has_write_ahead(request, at)
+            || !self.may_batch()
+            || self.begins_with_absent_child(request)
         {
-            return None;
-        }
-
-        if !self.may_batch() || self.begins_with_absent_child(request) {
             return None;
         }
         let gathered = request.items.len();
@@ -66,7 +61,6 @@ impl Lookahead<'_> {
         if gathered == 0 {
             request.target = ROOT_GROUP.into();
         }
-
         request.note_scripts();
         Some(behind)
     }
@@ -86,7 +80,7 @@ impl Lookahead<'_> {
 
     /// Whether the state of the connection and of the node allows batches.
     fn may_batch(&self) -> bool {
-        let (node, session) = (&self.caller.worker.node, &self.caller.session);
+        let (node, session) = (&self.caller.node, &self.caller.session);
         // Redis replicas and subscribers see the shards of a lone node in the order of the pipeline.
         let shows_order = || {
             node.core
@@ -100,7 +94,7 @@ impl Lookahead<'_> {
             && !session.redirects()
             && session.tracking.as_ref().is_none_or(|it| !it.caching)
             && !session.skips_reply()
-            && !self.scripting.has_rights_to_add()
+            && !self.scripting.has_rights_to_add
             && !shows_order()
     }
 
@@ -110,13 +104,7 @@ impl Lookahead<'_> {
         let reason = || {
             let key = request.first_key()?;
             self.routes?.view().children().child_of(key)?;
-            let group = self
-                .caller
-                .worker
-                .node
-                .core
-                .group_replicas
-                .get(request.target)?;
+            let group = self.caller.node.core.group_replicas.get(request.target)?;
             let state = group.state_unless_held()?;
             (state.authority.not_served(key)).or_else(|| state.authority.homeless(key))
         };
@@ -144,11 +132,7 @@ impl Lookahead<'_> {
             changes += usize::from(route != last);
             if changes >= 2 || route == Route::Several {
                 // A lone command joins a batch on its usual way; a transaction would be queued first.
-                let least = if matches!(item, Item::Command { .. }) {
-                    2
-                } else {
-                    1
-                };
+                let least = 1 + usize::from(matches!(item, Item::Command { .. }));
                 least_items = least_items.min((request.items.len() + 1).max(least));
             }
             (at, last) = (item.requests().end, route);
@@ -168,7 +152,7 @@ impl Lookahead<'_> {
     ) -> bool {
         let mut suits = |command: CommandRef, args: Args<'_>| {
             if command.runs_script() {
-                *has_eval |= matches!(command.name, "eval" | "eval_ro");
+                *has_eval |= command.script_call() == Some(ScriptCall::Text);
                 // A batch does not say which item has made or was denied a call.
                 if self.caller.session.listener() > 0
                     || is_monitored(self.caller)
@@ -181,7 +165,7 @@ impl Lookahead<'_> {
             }
             match command.is_write() {
                 // Staged keys are outside the keyspace that a transaction sees.
-                true => !command.has(Flag::NoMulti) && command.name != "stagekey",
+                true => !command.has(Flag::NoMulti) && !is_staged_key(&command),
                 false => {
                     self.caller.session.tracking.is_none() && !self.may_read_copy(command, args)
                 }
@@ -193,9 +177,9 @@ impl Lookahead<'_> {
     }
 
     fn may_read_copy(&self, command: CommandRef, args: Args<'_>) -> bool {
-        let policies = self.caller.worker.node.core.policies();
+        let policies = self.caller.node.core.policies();
         let has_readers = |at| policies.readers(args.arg(at)).is_some();
-        self.caller.session.client.has(ClientFlag::Readonly)
+        self.caller.client.has(ClientFlag::Readonly)
             || policies.has_readers() && command.keys.indexes(args).any(has_readers)
     }
 

@@ -69,7 +69,7 @@ impl DerefMut for ProposalSlot {
 }
 
 /// Admits and routes requests ahead of their turn, to see which can be gathered together. It runs none.
-pub(super) struct Lookahead<'a> {
+pub(super) struct Gatherer<'a> {
     pub(super) caller: &'a Caller,
     pub(super) admission: &'a Admission,
     pub(super) reply_room: &'a ReplyRoom,
@@ -79,7 +79,7 @@ pub(super) struct Lookahead<'a> {
     pub(super) lacks_memory: &'a mut Option<bool>,
 }
 
-impl Lookahead<'_> {
+impl Gatherer<'_> {
     /// Checks the request at `at`, for which a lookup has `found` this, as one outside a transaction.
     #[inline]
     pub(super) fn admit(
@@ -120,14 +120,7 @@ impl Lookahead<'_> {
             _ => return None,
         };
         let database = self.caller.session.database;
-        Some((
-            Item::Command {
-                request: at,
-                database,
-                command,
-            },
-            route,
-        ))
+        Some((Item::command(at, database, command), route))
     }
 }
 

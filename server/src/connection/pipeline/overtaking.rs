@@ -15,6 +15,8 @@ use bailiwick_frame::Args;
 use bailiwick_group::proposal::Transaction;
 use bailiwick_state_machine::commands::{CommandRef, Keys, finds_keys};
 
+use crate::connection::keys_named;
+
 /// What the requests of a proposal use.
 pub(crate) struct TiedKeys {
     /// The keys, by their hashes, of those requests that have several.
@@ -52,7 +54,7 @@ impl TiedKeys {
     pub(crate) fn admit_transaction(&mut self, transaction: &Transaction) -> bool {
         let keys = || {
             let commands = transaction.commands();
-            commands.flat_map(|(command, _, args)| keys_of(command, args))
+            commands.flat_map(|(command, _, args)| keys_named(&command, args))
         };
         if !self.admit_access(transaction.has_write(), || transaction.finds_keys()) {
             return false;
@@ -66,7 +68,7 @@ impl TiedKeys {
     fn admit_keys(&mut self, command: CommandRef, args: Args<'_>) -> bool {
         let is_written = command.is_write() || command.runs_script();
         self.admit_access(command.is_write(), || finds_keys(&command, args))
-            && self.tie(keys_of(command, args), is_written)
+            && self.tie(keys_named(&command, args), is_written)
     }
 
     fn admit_access(&mut self, is_write: bool, finds_keys: impl FnOnce() -> bool) -> bool {
@@ -92,10 +94,6 @@ impl TiedKeys {
         }
         true
     }
-}
-
-fn keys_of(command: CommandRef, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
-    command.keys.indexes(args).map(move |at| args.arg(at))
 }
 
 fn hash(value: impl Hash) -> u64 {

@@ -141,7 +141,7 @@ impl ReplyRoom {
 impl<'a> Forecaster<'a> {
     /// Begins a forecast that has so many scripts and reads; `None` if replies are not protected.
     fn new(caller: &'a Caller, usual_bytes: Option<usize>, guesses: usize) -> Option<Self> {
-        let settings = caller.worker.node.settings.load();
+        let settings = caller.node.settings.load();
 
         settings.protects_replies().then(|| Self {
             caller,
@@ -211,7 +211,7 @@ impl<'a> Forecaster<'a> {
         database: usize,
         args: Args<'a>,
     ) -> Option<ReplySize> {
-        let core = &self.caller.worker.node.core;
+        let core = &self.caller.node.core;
         let (routes, mut sum) = (core.routes(), ReplySize::default());
         for key in command.keys.indexes(args).filter_map(|at| args.get(at)) {
             let id = routes.as_ref().map_or(ROOT_GROUP, |it| it.group_of(key));

@@ -44,7 +44,7 @@ impl ReplyRoom {
         proposal: &mut Proposal,
         is_batch: bool,
     ) -> bool {
-        let is_overdrawn = caller.worker.node.clients.memory.is_overdrawn();
+        let is_overdrawn = caller.node.clients.memory.is_overdrawn();
         let Some(forecast) = self.forecast(caller, &proposal.request) else {
             return is_overdrawn
                 && self
@@ -67,7 +67,7 @@ impl ReplyRoom {
     ) -> bool {
         let forecast = self.forecast_of(caller, request, Some(single));
         self.guesses = forecast.guesses;
-        caller.worker.node.clients.memory.is_overdrawn() || forecast.bytes >= UNLIMITED_BYTES
+        caller.node.clients.memory.is_overdrawn() || forecast.bytes >= UNLIMITED_BYTES
     }
 
     /// Waits for room, once the earlier replies have been sent. Returns the refusal if the reply cannot fit.
@@ -77,9 +77,9 @@ impl ReplyRoom {
         proposal: &Proposal,
         single: Single<'_>,
     ) -> Result<Option<CommandError>, End> {
-        let (client, mut pauses) = (&caller.session.client, pauses());
+        let (client, mut pauses) = (&caller.client, pauses());
 
-        let place = caller.worker.node.clients.memory.line_up();
+        let place = caller.node.clients.memory.line_up();
         let was_taking = client.is_taking();
         client.set_taking(true);
         let fits = loop {
@@ -89,7 +89,7 @@ impl ReplyRoom {
             if is_alone && !client.memory.could_hold(forecast.least_bytes) {
                 break false;
             }
-            let limit = caller.worker.node.clients.memory.limits().total_bytes;
+            let limit = caller.node.clients.memory.limits().total_bytes;
             let bytes = match forecast.bytes {
                 ..UNLIMITED_BYTES if forecast.is_open_ended => 0,
                 ..UNLIMITED_BYTES => break true,

@@ -18,7 +18,7 @@ use bailiwick_group::proposal::{
 };
 use bailiwick_state_machine::commands::{Handler, lookup};
 
-use super::{Lookahead, is_multi};
+use super::{Gatherer, is_multi};
 use crate::clients::ClientFlag;
 use crate::connection::caller::Caller;
 use crate::connection::measure::Observers;
@@ -52,10 +52,10 @@ struct ScatterPart {
     placed_bytes: usize,
 }
 
-impl Lookahead<'_> {
+impl Gatherer<'_> {
     /// Adds the reads from `at` on to the gathered ones. `None` if that would save nothing; the proposal
     /// is unchanged then.
-    pub(crate) fn gather_scattered(
+    pub(crate) fn scatter(
         &mut self,
         request: &mut ProposalRequest,
         mut at: usize,
@@ -96,7 +96,7 @@ impl Lookahead<'_> {
             parts.push(part);
             at = item.requests().end;
             request.items.push(item);
-            let group = caller.worker.node.core.group_replicas.get(target);
+            let group = caller.node.core.group_replicas.get(target);
             if !group.is_some_and(|group| group.standing().leads()) {
                 end = parts.len();
             }
@@ -150,7 +150,7 @@ impl Scatter {
         let (worker, began_ns) = (caller.worker.clone(), boot_ns());
         if caller.session.tracking.is_some()
             || observers.trace.is_some()
-            || caller.session.client.has(ClientFlag::Readonly)
+            || caller.client.has(ClientFlag::Readonly)
             || worker.node.profiler.times_all()
         {
             return None;
@@ -216,13 +216,11 @@ impl Scatter {
             let ticket = caller.worker.ticket();
             let mut part = ticket.proposal();
             part.request.target = target;
-            part.request.protocol = whole.request.protocol;
+            caller.sign(&mut part.request);
             part.request.repeatable_from = 0;
-            part.request.is_atomic = caller.session.is_atomic;
-            part.request.client = caller.session.client.id;
-            part.request.times_each = caller.worker.node.hotkeys.is_on();
+            part.request.times_each = caller.node.hotkeys.is_on();
             part.request.may_be_stale = accepts_copy(caller, target);
-            part.outcome.room = Reservation::new(caller.session.client.memory.clone());
+            part.outcome.room = Reservation::new(caller.client.memory.clone());
             part.read_window = whole.read_window;
             (ticket, part)
         };
@@ -237,11 +235,7 @@ impl Scatter {
             part.items.push(match *item {
                 Item::Command {
                     database, command, ..
-                } => Item::Command {
-                    request: first,
-                    database,
-                    command,
-                },
+                } => Item::command(first, database, command),
                 Item::Transaction(ref it) => Item::Transaction(copy_of(it, first)),
                 Item::Expire(_) => unreachable!("only reads are scattered"),
             });
@@ -256,12 +250,8 @@ impl ScatterPart {
     /// room; that item and those behind it are handed back then.
     fn place(&mut self, whole: &mut Proposal, at: usize) -> bool {
         self.placed_bytes += whole.request.items[at].confirmation_bytes();
-        let replies = self
-            .proposal
-            .outcome
-            .replies
-            .get(self.placed_bytes..)
-            .unwrap_or_default();
+        let replies = &self.proposal.outcome.replies;
+        let replies = replies.get(self.placed_bytes..).unwrap_or_default();
         let Some(bytes) = reply::extent_at_any_depth(replies, whole.request.protocol) else {
             whole.hand_back(at);
             return false;

@@ -13,7 +13,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{ProposalRequest, Target, Transaction, TransactionStep};
 use bailiwick_state_machine::commands::{CommandRef, FanOut, Flag, Handler, lookup};
 
-use super::Lookahead;
+use super::Gatherer;
 use crate::connection::scripts;
 use crate::connection::transaction::{is_exec, lacks_memory};
 
@@ -27,7 +27,7 @@ pub(crate) struct WholeTransaction {
     pub(crate) route: Route,
 }
 
-impl Lookahead<'_> {
+impl Gatherer<'_> {
     /// Returns the transaction whose MULTI is at `at`; `None` if it has to be queued.
     #[inline]
     pub(crate) fn transaction_at(

@@ -52,10 +52,7 @@ impl Connection {
             separate,
             self.routing.is_across(request),
         );
-        let (worker, client) = (
-            self.caller.worker.clone(),
-            self.caller.session.client.clone(),
-        );
+        let (worker, client) = (self.caller.worker.clone(), self.caller.client.clone());
         // A RESP2 client that waits for a reply cannot tell it from a message.
         let takes_pushes = self.caller.session.protocol == Protocol::Resp3;
         let (mut socket, mut early) = (self.wire.socket.take(), EarlyPushes::default());
@@ -89,24 +86,14 @@ impl Connection {
     /// Holds the confirmations of subscriptions back until other nodes know, and sends the earlier
     /// replies and the pushes that may overtake them.
     pub(crate) async fn confirm_subscriptions(&mut self) -> Result<(), End> {
-        let (worker, client) = (
-            self.caller.worker.clone(),
-            self.caller.session.client.clone(),
-        );
+        let (worker, client) = (self.caller.worker.clone(), self.caller.client.clone());
         let (node, queue) = (&worker.node, &client.push_queue);
-        let mut unconfirmed = self
-            .caller
-            .session
-            .unconfirmed
-            .take()
-            .expect("a subscription waits");
+        let unconfirmed = self.caller.session.unconfirmed.take();
+        let mut unconfirmed = unconfirmed.expect("a subscription waits");
         // UNSUBSCRIBE may have put messages among the confirmations.
         unconfirmed.holds_messages |= self.pushes.carried_bytes > 0;
-        let mut held = self
-            .proposal
-            .outcome
-            .replies
-            .split_off(unconfirmed.reply_offset);
+        let replies = &mut self.proposal.outcome.replies;
+        let mut held = replies.split_off(unconfirmed.reply_offset);
         let confirmation_bytes = held.len();
         let mut heard = pin!(node.pubsub.await_heard(node.shows_standalone(&client)));
         loop {
@@ -176,11 +163,8 @@ async fn release_held(worker: &Worker, client: &Client) -> Infallible {
         tokio::time::sleep(HELD_FOR).await;
         client.push_queue.forget_division();
         if started.elapsed() >= OWN_WRITES_HELD_FOR {
-            worker
-                .node
-                .notifications
-                .tracking
-                .release_own_writes(client.id);
+            let tracking = &worker.node.notifications.tracking;
+            tracking.release_own_writes(client.id);
         }
     }
 }

@@ -82,19 +82,14 @@ impl Pushes {
 /// Ends the subscriptions to shard channels that have another master, and says so as Redis does.
 #[inline]
 pub(crate) fn leave_moved_channels(caller: &mut Caller) {
-    if caller
-        .session
-        .client
-        .has_moved_channels
-        .load(Ordering::Relaxed)
-    {
+    if caller.client.has_moved_channels.load(Ordering::Relaxed) {
         leave_foreign_channels(caller);
     }
 }
 
 #[cold]
 fn leave_foreign_channels(caller: &mut Caller) {
-    let (node, client) = (&caller.worker.node, &caller.session.client);
+    let (node, client) = (&caller.node, &caller.client);
     client.has_moved_channels.store(false, Ordering::Relaxed);
     let (kind, subscriptions) = (SubscriptionKind::Shard, &mut caller.session.subscriptions);
     let limits = node.settings.load().client_output_buffer_limit;
@@ -115,8 +110,8 @@ fn leave_foreign_channels(caller: &mut Caller) {
 
 /// Keeps the messages that a subscriber's scripts publish behind their replies.
 pub(crate) fn defer_own_messages(caller: &Caller) {
-    if caller.session.client.has(ClientFlag::Pubsub) {
-        caller.session.client.push_queue.divide();
+    if caller.client.has(ClientFlag::Pubsub) {
+        caller.client.push_queue.divide();
     }
 }
 
@@ -132,7 +127,7 @@ pub(crate) fn publish_queued(caller: &mut Caller, is_applied: bool) {
             channel: &publication.channel,
             payload: &publication.payload,
         };
-        let node = &caller.worker.node;
+        let node = &caller.node;
         node.pubsub
             .publish(&message, &node.settings.load().client_output_buffer_limit);
     }

@@ -11,13 +11,14 @@
 use std::collections::BTreeSet;
 
 use bailiwick_frame::Args;
-use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Proposal, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, Flag, Keys, lookup, needs_whole_groups};
 
 use crate::clients::ClientFlag;
 use crate::connection::caller::Caller;
+use crate::connection::keys_named;
+use crate::connection::routing::target_of_key;
 use crate::notifications::{ChangeNumber, OwnWrites, WritePath};
 
 /// What has to be checked when the running requests of a tracking client have their replies.
@@ -63,19 +64,15 @@ impl CacheChecks {
         command: CommandRef,
         args: Args<'_>,
     ) {
-        let Some(mode) = caller
-            .session
-            .tracking
-            .as_ref()
-            .filter(|it| it.broadcast || it.remembers())
-        else {
+        let mode = caller.session.tracking.as_ref();
+        let Some(mode) = mode.filter(|it| it.broadcast || it.remembers()) else {
             return;
         };
         for key in read_keys(command, args) {
             let is_reported = mode.broadcast
                 || remember_key(
                     caller,
-                    target.unwrap_or_else(|| target_of_key(caller, key)),
+                    target.unwrap_or_else(|| target_of_key(&caller.node, key)),
                     key,
                 );
             let check = match is_reported {
@@ -103,7 +100,7 @@ impl CacheChecks {
             return;
         };
         for key in keys {
-            let check = match target_of_key(caller, &key) {
+            let check = match target_of_key(&caller.node, &key) {
                 _ if outcome.involved.is_empty() && outcome.ran_here => KeyCheck::Reported,
                 _ if outcome.involved.is_empty() => KeyCheck::ReadElsewhere(request.target),
                 target @ Target::Group(group) if outcome.involved.contains(&group) => {
@@ -133,7 +130,7 @@ impl CacheChecks {
             return;
         };
 
-        let notifications = &caller.worker.node.notifications;
+        let notifications = &caller.node.notifications;
         // A local replica divides the push queue where the request begins.
         let is_local = separate.is_none()
             && !is_across
@@ -145,7 +142,7 @@ impl CacheChecks {
         let separate = separate.map(|at| request.args(at));
         let separate = separate.and_then(|args| Some((lookup(args).ok()?, args)));
         for (command, args) in request.commands().chain(separate) {
-            let keys = || command.keys.indexes(args).map(|at| args.arg(at));
+            let keys = || keys_named(&command, args);
             if mode.broadcast && command.runs_script() {
                 keys().for_each(|key| self.check_later(key, KeyCheck::Reported));
             }
@@ -163,7 +160,7 @@ impl CacheChecks {
         }
         self.since = notifications
             .tracking
-            .begin_request(caller.session.client.id, own_writes);
+            .begin_request(caller.client.id, own_writes);
     }
 
     /// Notes what a write names, so that the client hears of it with the reply.
@@ -176,7 +173,7 @@ impl CacheChecks {
         if caller.session.tracking.as_ref().is_none_or(|it| it.no_loop) {
             return;
         }
-        let notifications = &caller.worker.node.notifications;
+        let notifications = &caller.node.notifications;
         let is_script = command.runs_script() && command.keys != Keys::None;
         if is_script || needs_whole_groups(&command) {
             let writes = self.unnamed_writes.get_or_insert_with(|| UnnamedWrites {
@@ -185,8 +182,8 @@ impl CacheChecks {
             });
             writes.used.take_if(|_| !is_script);
         }
-        for key in command.keys.indexes(args).map(|at| args.arg(at)) {
-            let group = target_of_key(caller, key).group();
+        for key in keys_named(&command, args) {
+            let group = target_of_key(&caller.node, key).group();
             let path = group.and_then(|it| notifications.write_path(it));
             self.check_later(key, KeyCheck::Written(path));
         }
@@ -202,11 +199,11 @@ impl CacheChecks {
     /// Queues the invalidations that have to follow the replies. `was_overtaken` is true if any push
     /// has gone before them.
     pub(crate) fn finish(&mut self, caller: &Caller, was_overtaken: bool) {
-        let (checks, client) = (std::mem::take(self), caller.session.client.id);
+        let (checks, client) = (std::mem::take(self), caller.client.id);
         let Some(mode) = &caller.session.tracking else {
             return;
         };
-        let notifications = &caller.worker.node.notifications;
+        let notifications = &caller.node.notifications;
         let tracking = &notifications.tracking;
         for (key, check) in &checks.keys {
             let is_tracked = || tracking.would_invalidate(client, key);
@@ -229,7 +226,7 @@ impl CacheChecks {
                 }
                 KeyCheck::Written(began) => {
                     is_tracked()
-                        && target_of_key(caller, key)
+                        && target_of_key(&caller.node, key)
                             .group()
                             .is_some_and(|it| !notifications.has_reported_write(it, began))
                 }
@@ -238,7 +235,7 @@ impl CacheChecks {
                 tracking.invalidate(client, key);
                 // The reply may already show the write that caused this.
                 if !matches!(check, KeyCheck::Written(_)) && !mode.broadcast {
-                    tracking.add_former(client, target_of_key(caller, key), key);
+                    tracking.add_former(client, target_of_key(&caller.node, key), key);
                 }
             }
         }
@@ -258,29 +255,20 @@ impl CacheChecks {
 /// The keys that a client may cache after a command that is no script.
 fn read_keys(command: CommandRef, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
     let reads = command.has(Flag::Readonly) && !command.runs_script();
-    command
-        .keys
-        .indexes(args)
-        .take_while(move |_| reads)
-        .map(move |at| args.arg(at))
+    keys_named(&command, args).take_while(move |_| reads)
 }
 
 /// Remembers the keys of a command that runs here and now, so that no push overtakes its reply.
 pub(crate) fn remember_here(caller: &Caller, target: Target, command: CommandRef, args: Args<'_>) {
     for key in read_keys(command, args).take_while(|_| caller.session.caching_client() > 0) {
         if !remember_key(caller, target, key) {
-            let tracking = &caller.worker.node.notifications.tracking;
-            tracking.invalidate(caller.session.client.id, key);
+            let tracking = &caller.node.notifications.tracking;
+            tracking.invalidate(caller.client.id, key);
         }
     }
 }
 
 fn remember_key(caller: &Caller, target: Target, key: &[u8]) -> bool {
-    let (notifications, client) = (&caller.worker.node.notifications, &caller.session.client);
+    let (notifications, client) = (&caller.node.notifications, &caller.client);
     notifications.remember(client.id, target, client.has(ClientFlag::Readonly), key)
-}
-
-fn target_of_key(caller: &Caller, key: &[u8]) -> Target {
-    let routes = caller.worker.node.core.routes();
-    routes.map_or(ROOT_GROUP.into(), |it| it.target_of(key))
 }

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use crate::connection::routing::ask::prepared;
+use crate::connection::routing::ask::ask_group;
 use crate::worker::Worker;
 
 /// Time after which a barrier fails. Its requests have their whole timeout still ahead of them.
@@ -45,9 +45,7 @@ pub(super) fn join(worker: &Rc<Worker>, group: GroupId) -> Option<watch::Receive
 
 async fn read_index(worker: &Rc<Worker>, group: GroupId) -> Option<u64> {
     let read = RequestBuf::of([&b"_COPIES"[..]]);
-    let (ticket, mut proposal, _) = prepared(worker, read.get(0), 0, Protocol::Resp2);
-    proposal.request.target = group.into();
-    let answered = ticket.submit(proposal).await;
+    let answered = ask_group(worker, group, &read).await;
     // It begins with the last entry of the replica that has answered, which may be on another node.
     let numbers = answered.outcome.replies.strip_prefix(b"$16\r\n")?;
     numbers.first_chunk().copied().map(u64::from_le_bytes)

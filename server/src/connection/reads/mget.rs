@@ -14,7 +14,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_group::group::Group;
 use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome, ProposalRequest};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandRef, Handler, find};
+use bailiwick_state_machine::commands::{CommandRef, Handler, Keys, Returns, Split, find};
 
 use super::replicas::LocalReplicas;
 use super::{Reads, View};
@@ -62,7 +62,7 @@ impl<'a> LocalMget<'a> {
                 request: at,
                 database,
                 command,
-            } if command.name == "mget" => (request.args(at), database),
+            } if is_get_of_each_key(command) => (request.args(at), database),
             _ => return None,
         };
         let routes = worker.node.core.routes()?;
@@ -149,4 +149,9 @@ impl<'a> LocalMget<'a> {
         outcome.answered = 1;
         Some(())
     }
+}
+
+/// Whether all arguments of a command are keys, and it replies with their strings.
+fn is_get_of_each_key(command: CommandRef) -> bool {
+    command.split == Split::Each && command.keys == Keys::ALL && command.returns == Returns::String
 }

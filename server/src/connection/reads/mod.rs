@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bailiwick_frame::{Args, Encoder, Requests};
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::group::{Group, Observer, StateGuard};
-use bailiwick_group::proposal::Target;
+use bailiwick_group::proposal::{ProposalRequest, Target};
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
@@ -76,38 +76,20 @@ struct Timer {
 }
 
 impl<'a> Reads<'a> {
-    /// Starts without a lock.
+    /// Starts without a lock. Without a session, it reads the latest state.
     pub(crate) fn new(
         worker: &'a Worker,
         group_replicas: &'a BTreeMap<GroupId, Arc<Group>>,
-        session: &Session,
+        session: Option<&Session>,
     ) -> Self {
-        let ahead = groups_ahead(&worker.node.core, session);
+        let ahead = session.and_then(|it| groups_ahead(&worker.node.core, it));
         Self {
             worker,
             group_replicas,
-            touch: !session.no_touch,
+            touch: session.is_none_or(|it| !it.no_touch),
             may_be_stale: ahead.is_some(),
             ahead: ahead.unwrap_or_default(),
-            watches_fast: worker.node.profiler.times_all(),
-            last_nanos: 0,
-            prefetched: 0,
-            view: None,
-        }
-    }
-
-    /// Starts without a lock, for reads of the latest state that no client has sent as they are.
-    pub(crate) fn latest(
-        worker: &'a Worker,
-        group_replicas: &'a BTreeMap<GroupId, Arc<Group>>,
-    ) -> Self {
-        Self {
-            worker,
-            group_replicas,
-            touch: true,
-            may_be_stale: false,
-            ahead: BTreeSet::new(),
-            watches_fast: false,
+            watches_fast: session.is_some() && worker.node.profiler.times_all(),
             last_nanos: 0,
             prefetched: 0,
             view: None,
@@ -203,15 +185,15 @@ impl<'a> Reads<'a> {
     #[inline]
     pub(crate) fn prefetch(
         &mut self,
-        (database, command): (usize, CommandRef),
-        (requests, buffer): (&Requests, &[u8]),
+        kind: (usize, CommandRef),
+        request: &ProposalRequest,
         at: usize,
     ) {
         if at >= self.prefetched
-            && at + 1 < requests.len()
+            && at + 1 < request.requests.len()
             && let Some(view) = &self.view
         {
-            self.prefetched = prefetch(&view.state, (database, command), (requests, buffer), at);
+            self.prefetched = prefetch(&view.state, kind, (&request.requests, &request.buffer), at);
         }
     }
 
@@ -228,7 +210,7 @@ impl<'a> Reads<'a> {
         (command, handler): (CommandRef, ReadHandler),
         database: usize,
         args: Args<'_>,
-        (client, caching_client): (Option<&Client>, u64),
+        session: Option<&Session>,
         encoder: &mut Encoder<'_>,
     ) -> Option<Outcome> {
         let touch = self.touch;
@@ -246,7 +228,7 @@ impl<'a> Reads<'a> {
             true => {
                 let calls = &view.counters.calls;
                 calls.prepare(self.worker.node.core.group_replicas.wants_calls());
-                calls.begin(caching_client);
+                calls.begin(session.map_or(0, Session::caching_client));
                 let budget = StepBudget::new(QUICK_STEPS);
                 let script = &ScriptInput::NONE.within(&budget);
                 let outcome = handler(&ReadContext { script, ..context }, args, encoder);
@@ -260,7 +242,7 @@ impl<'a> Reads<'a> {
             return None;
         }
         if self.watches_fast || !command.has(Flag::Fast) {
-            self.finish_timed(client.map(|client| (args, client)));
+            self.finish_timed(session.map(|it| (args, &*it.client)));
         }
         Some(outcome)
     }
@@ -272,13 +254,13 @@ impl<'a> Reads<'a> {
     #[inline(always)]
     pub(crate) fn run_fast(
         &mut self,
-        (database, (requests, buffer), mut next): (usize, (&Requests, &[u8]), usize),
+        (database, request, mut next): (usize, &ProposalRequest, usize),
         encoder: &mut Encoder<'_>,
         admit: impl Fn(GroupId, Args<'_>) -> Option<CommandRef>,
         fail: impl Fn(CommandRef, &CommandError, &mut Vec<u8>),
         mut count: impl FnMut(CommandRef, Args<'_>, usize),
     ) -> (usize, Option<CommandRef>) {
-        let mut last = None;
+        let (requests, buffer, mut last) = (&request.requests, &*request.buffer, None);
         let Some(view) = self.view.as_mut().filter(|_| !self.watches_fast) else {
             return (next, last);
         };

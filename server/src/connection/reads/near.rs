@@ -13,15 +13,15 @@ use crate::session::Session;
 #[inline]
 pub(crate) fn offer_to_copies(caller: &Caller, proposal: &mut Proposal) {
     proposal.outcome.position = None;
-    let is_readonly = caller.session.client.has(ClientFlag::Readonly);
-    let may_have_copy = || is_readonly || caller.worker.node.core.policies().has_readers();
+    let is_readonly = caller.client.has(ClientFlag::Readonly);
+    let may_have_copy = || is_readonly || caller.node.core.policies().has_readers();
     let is_offered = proposal.request.is_read_only() && may_have_copy();
     proposal.request.near = is_offered.then(|| near_read(caller, proposal)).flatten();
 }
 
 #[inline(never)]
 fn near_read(caller: &Caller, proposal: &Proposal) -> Option<NearRead> {
-    let (core, client) = (&caller.worker.node.core, &caller.session.client);
+    let (core, client) = (&caller.node.core, &caller.client);
     // Invalidations come from the group, and could overtake a copy's reply.
     if caller.session.tracking.is_some() || proposal.request.given.is_some() {
         return None;
@@ -40,7 +40,7 @@ fn near_read(caller: &Caller, proposal: &Proposal) -> Option<NearRead> {
 /// Notes how far the state of an answer was.
 #[inline]
 pub(crate) fn note_position(caller: &Caller, proposal: &Proposal) {
-    let (client, outcome) = (&caller.session.client, &proposal.outcome);
+    let (client, outcome) = (&caller.client, &proposal.outcome);
     // After the latest state of this node, that of a token no longer matters.
     let is_overtaken =
         || outcome.ran_here && !proposal.request.may_be_stale && client.has(ClientFlag::Readonly);
@@ -71,6 +71,6 @@ pub(crate) fn groups_ahead(core: &NodeCore, session: &Session) -> Option<BTreeSe
 
 /// Whether this node's copy of a group may answer the client, even if others are ahead.
 pub(crate) fn accepts_copy(caller: &Caller, target: Target) -> bool {
-    let ahead = groups_ahead(&caller.worker.node.core, &caller.session);
+    let ahead = groups_ahead(&caller.node.core, &caller.session);
     ahead.is_some_and(|ahead| !ahead.contains(&target))
 }

@@ -74,7 +74,7 @@ impl<'a> LocalReplicas<'a> {
             if read_index.is_some_and(|it| state.applied.0 < it) {
                 return None;
             }
-            let mut reads = Reads::latest(worker, self.all);
+            let mut reads = Reads::new(worker, self.all, None);
             reads.lock(group, state);
             held.push(reads);
         }

@@ -18,13 +18,13 @@ use bailiwick_state_machine::commands::{
 use super::ask::prepared;
 use super::node_groups::NodeGroups;
 use super::{Routing, census, lane, note_involved};
-use crate::connection::blocking;
 use crate::connection::caller::Caller;
 use crate::connection::measure::across::{note_batched, note_transaction};
 use crate::connection::pushes::defer_own_messages;
 use crate::connection::pushes::track::CacheChecks;
 use crate::connection::reads::Reads;
 use crate::connection::scripts::listeners_of;
+use crate::connection::{blocking, keys_named};
 use crate::node::lanes::{LaneResult, ReleaseWatch};
 use crate::worker::Worker;
 
@@ -37,11 +37,7 @@ pub(crate) fn can_span<'k>(worker: &Worker, mut keys: impl Iterator<Item = &'k [
             .as_ref()
             .is_some_and(|it| it.view().open().route(key).is_some())
     };
-    core.host().is_some()
-        && core
-            .lasting_level()
-            .has(Feature::TRANSACTIONS_ACROSS_GROUPS)
-        && !keys.any(is_open)
+    core.host().is_some() && core.has(Feature::TRANSACTIONS_ACROSS_GROUPS) && !keys.any(is_open)
 }
 
 /// Whether a command can be a transaction by itself. One that may wait does not do so there.
@@ -58,11 +54,9 @@ fn changes_all_keys(command: CommandRef, args: Args<'_>) -> bool {
 
 fn concerns_all_keys(worker: &Worker, request: &ProposalRequest) -> bool {
     match &request.items[0] {
-        Item::Command {
-            request: at,
-            command,
-            ..
-        } => changes_all_keys(*command, request.args(*at)),
+        Item::Command { .. } => request
+            .commands()
+            .any(|(command, args)| changes_all_keys(command, args)),
         Item::Transaction(it) => locks_whole_groups(
             it.commands().map(|it| it.0),
             worker.node.core.lasting_level(),
@@ -124,11 +118,7 @@ pub(super) async fn run(
     let (mut turn, mut conflicts) = (None, 0);
     if may_share && request.is_read_only() {
         let mut groups = NodeGroups::new(worker, request);
-        groups.batches_reads = worker
-            .node
-            .core
-            .lasting_level()
-            .has(Feature::TRANSACTION_BATCHES);
+        groups.batches_reads = worker.node.core.has(Feature::TRANSACTION_BATCHES);
         let conclusion = census::run(worker, &groups, proposal, None).await;
         if proposal.is_answered() {
             return finish(worker, proposal, groups, conclusion, span).await;
@@ -244,7 +234,7 @@ fn changes_cached_keys(
 
 /// Whether a command whose keys belong to several groups runs as a transaction.
 pub(crate) fn runs_across(caller: &Caller, command: CommandRef, args: Args<'_>) -> bool {
-    let keys = command.keys.indexes(args).map(|at| args.arg(at));
+    let keys = keys_named(&command, args);
     caller.session.is_atomic && is_transactional(command) && can_span(&caller.worker, keys)
         || changes_all_keys(command, args) && may_lock_whole_groups(caller)
         || is_stage_transaction(&caller.worker, command)
@@ -252,7 +242,7 @@ pub(crate) fn runs_across(caller: &Caller, command: CommandRef, args: Args<'_>) 
 
 /// Whether a script is expected to end up as a transaction, wherever its declared keys are.
 pub(crate) fn will_scatter(caller: &Caller, command: CommandRef, args: Args<'_>) -> bool {
-    caller.worker.node.script_hints.scatters(&command, args) && runs_across(caller, command, args)
+    caller.node.script_hints.scatters(&command, args) && runs_across(caller, command, args)
 }
 
 /// Whether requests about all keys run as transactions. On the cluster port they mean this node's
@@ -289,9 +279,9 @@ impl Routing {
         args: Args<'_>,
     ) -> Box<Proposal> {
         let (worker, session) = (&caller.worker, &caller.session);
-        let (_, mut proposal, _) = prepared(worker, args, session.database, session.protocol);
+        let (_, mut proposal) = prepared(worker, args, session.database, session.protocol);
         (proposal.request.author, proposal.request.client) =
-            (session.client.author(), session.client.id);
+            (caller.client.author(), caller.client.id);
         if command.runs_script() {
             proposal.request.reader = caller.session.caching_client();
             defer_own_messages(caller);
@@ -319,13 +309,8 @@ impl Routing {
                 _ => None,
             };
         let multi = replace_multi(proposal, None);
-        let effort = run(
-            &caller.worker,
-            proposal,
-            None,
-            !self.resumption.had_return(),
-        )
-        .await;
+        let may_batch = !self.resumption.had_return();
+        let effort = run(&caller.worker, proposal, None, may_batch).await;
         replace_multi(proposal, multi);
         if effort.detours > 0 {
             cache.note_moved_keys(caller);

@@ -4,14 +4,13 @@ use std::rc::Rc;
 
 use bailiwick_cluster::routing::fan_out::error_of;
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_group::group::ROOT_GROUP;
-use bailiwick_group::proposal::Item;
 use bailiwick_state_machine::commands::{CommandError, FanOut, lookup};
 use tokio::sync::mpsc;
 
+use super::ask::{ask_on, prepared};
 use super::fan_out::FanOutRequest;
 use super::join::all;
-use super::reroute::{deadline, reroute, take_lost};
+use super::target_of_key;
 use crate::commands::RoutedBatch;
 use crate::session::Weights;
 use crate::worker::Worker;
@@ -35,14 +34,8 @@ async fn ask(
     database: usize,
     args: Args<'_>,
 ) -> Result<Vec<u8>, CommandError> {
-    let (command, ticket) = (lookup(args)?, worker.ticket());
-    let mut proposal = ticket.proposal();
-    proposal.request.set_request(args);
-    proposal.request.items.push(Item::Command {
-        request: 0,
-        database,
-        command,
-    });
+    let command = lookup(args)?;
+    let (ticket, mut proposal) = prepared(worker, args, database, Protocol::Resp2);
     if command.fan_out == FanOut::Scan {
         let mut reply = Vec::new();
         let mut out = Encoder::new(&mut reply, Protocol::Resp2);
@@ -50,16 +43,8 @@ async fn ask(
         Box::pin(listing.scan(args, &mut Weights::new(), &mut out)).await?;
         return Ok(reply);
     }
-    let target = worker
-        .node
-        .core
-        .routes()
-        .map(|it| it.target_of(args.arg(1)));
-    proposal.request.target = target.unwrap_or(ROOT_GROUP.into());
-    proposal = ticket.submit(proposal).await;
-    if let Some(lost) = take_lost(&mut proposal) {
-        proposal = Box::pin(reroute(worker, (ticket, proposal), lost, deadline(worker))).await;
-    }
+    proposal.request.target = target_of_key(&worker.node, args.arg(1));
+    proposal = Box::pin(ask_on(worker, (ticket, proposal))).await;
     let reply = std::mem::take(&mut proposal.outcome.replies);
     error_of(&reply).map_or(Ok(reply), Err)
 }

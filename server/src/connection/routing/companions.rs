@@ -16,7 +16,7 @@ const LOOK_AHEAD: usize = 8 * LOCATED_MAX;
 /// Returns the children to be looked for together with those of the first unserved item, and lets
 /// the node remember the homes that the group has named.
 pub(super) fn companions(caller: &Caller, proposal: &Proposal) -> BTreeSet<Vec<u8>> {
-    let routes = caller.worker.node.core.routes();
+    let routes = caller.node.core.routes();
     let children = routes.as_ref().map(|it| it.view().children());
     let (Some(children), Some(first)) = (
         children.filter(|it| it.has_rules()),

@@ -7,11 +7,10 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_cluster::routing::fan_out;
-use bailiwick_cluster::routing::fan_out::{Part, PartReply};
+use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::ROOT_GROUP;
@@ -20,14 +19,14 @@ use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome};
 
 use super::across::runs_across;
+use super::ask::Asking;
 use super::join::all;
-use super::{Routing, note_involved, reroute};
+use super::{Routing, note_involved, reroute, target_of_key};
 use crate::connection::caller::Caller;
 use crate::connection::measure::hot_keys::count_keys;
-use crate::connection::measure::timing::note_asked;
 use crate::connection::pushes::track::CacheChecks;
 use crate::session::Weights;
-use crate::worker::{Ticket, Worker};
+use crate::worker::Worker;
 
 const KEYLESS: CommandError = CommandError::text(
     "CROSSSLOT This command affects the keys of several groups and cannot run atomically",
@@ -45,21 +44,17 @@ impl Routing {
         let (started, mut involved) = (Instant::now(), Vec::new());
         cache.remember(caller, None, command, args);
         let outcome = if runs_across(caller, command, args) {
-            let mut answered = Box::pin(self.ask_across(caller, cache, command, args))
-                .await
-                .outcome;
-            involved = answered.involved;
-            answered
-                .failures
-                .pop()
-                .map_or(Ok(answered.replies), |(_, error)| Err(error))
+            let answered = Box::pin(self.ask_across(caller, cache, command, args)).await;
+            let (replies, mut failures) = (answered.outcome.replies, answered.outcome.failures);
+            involved = answered.outcome.involved;
+            failures.pop().map_or(Ok(replies), |(_, error)| Err(error))
         } else {
             let mut weights = std::mem::take(&mut caller.session.weights);
             let outcome = ask_several(caller, cache, command, args, &mut weights).await;
             caller.session.weights = weights;
             outcome
         };
-        note_asked(caller, command, args, started, &involved);
+        caller.note_asked((command, args), started, &involved);
         let reply = caller.reply_of(command, outcome);
         count_keys(caller, (command, args), 0, reply.len(), None);
         if command.is_write() {
@@ -126,24 +121,18 @@ pub(crate) struct FanOutRequest {
 impl FanOutRequest {
     pub(crate) fn new(caller: &Caller, command: CommandRef) -> Self {
         let (worker, session) = (&caller.worker, &caller.session);
-        let timeout_ms = worker.node.settings.load().request_timeout_ms;
+
+        let mut request = ProposalRequest::default();
+        caller.sign(&mut request);
         Self {
-            worker: worker.clone(),
-            protocol: session.protocol,
             database: session.database,
-            author: session.client.author(),
-            client: session.client.id,
             is_for_clusters: session.port.is_for_clusters(),
-            only: None,
-            cursor_mark: None,
-            deadline: Instant::now() + Duration::from_millis(timeout_ms),
             shortfall: match command.fan_out {
                 FanOut::Flush => "not all keys were removed, but some may have been",
                 FanOut::Everywhere => "not all groups have applied it, but some may have",
                 _ => "the answer would not be complete",
             },
-            was_not_served: Cell::new(false),
-            rooms: RefCell::default(),
+            ..Self::for_census(worker, &request)
         }
     }
 
@@ -152,8 +141,8 @@ impl FanOutRequest {
         Self {
             worker: worker.clone(),
             protocol: request.protocol,
-            database: match request.items[0] {
-                Item::Command { database, .. } => database,
+            database: match request.items.first() {
+                Some(Item::Command { database, .. }) => *database,
                 _ => 0,
             },
             author: request.author,
@@ -217,7 +206,7 @@ impl FanOutRequest {
         command: CommandRef,
         words: &RequestBuf,
         protocol: Protocol,
-    ) -> (Ticket, Box<Proposal>) {
+    ) -> Asking {
         let ticket = self.worker.ticket();
         let mut proposal = ticket.proposal();
         proposal.request.target = target.into();
@@ -225,11 +214,8 @@ impl FanOutRequest {
         proposal.request.author = self.author;
         proposal.request.client = self.client;
         proposal.request.set_request(words.get(0));
-        proposal.request.items.push(Item::Command {
-            request: 0,
-            database: self.database,
-            command,
-        });
+        let item = Item::command(0, self.database, command);
+        proposal.request.items.push(item);
         proposal.request.note_scripts();
         (ticket, proposal)
     }
@@ -240,7 +226,7 @@ impl FanOutRequest {
 impl FanOutRequest {
     fn has_earlier_builds(&self) -> bool {
         let core = &self.worker.node.core;
-        core.host().is_none() || core.lasting_level().lacks(Feature::ROOT_SCRIPTS)
+        core.host().is_none() || !core.has(Feature::ROOT_SCRIPTS)
     }
 
     async fn everywhere(
@@ -284,14 +270,8 @@ impl FanOutRequest {
 /// Commands that are divided among groups.
 impl FanOutRequest {
     async fn split(&self, command: CommandRef, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-        let parts = {
-            let routes = self.worker.node.core.routes();
-            let keys = command.keys.indexes(args);
-            fan_out::divide(keys, |key| {
-                let routes = routes.as_ref();
-                routes.map_or(ROOT_GROUP.into(), |routes| routes.target_of(args.arg(key)))
-            })
-        };
+        let target_of = |at| target_of_key(&self.worker.node, args.arg(at));
+        let parts = fan_out::divide(command.keys.indexes(args), target_of);
         let asked = parts
             .into_iter()
             .map(|part| self.ask_part(command, args, part));
@@ -346,7 +326,7 @@ impl FanOutRequest {
         }
     }
 
-    fn part(&self, command: CommandRef, args: Args<'_>, part: &Part) -> (Ticket, Box<Proposal>) {
+    fn part(&self, command: CommandRef, args: Args<'_>, part: &Part) -> Asking {
         let keys = part.keys.iter().map(|key| args.arg(*key));
         let words = RequestBuf::of(
             std::iter::once(args.arg(0))

@@ -35,12 +35,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Describes the first items of a proposal that may join a batch; `None` if there are none.
 pub(crate) fn fit(worker: &Rc<Worker>, request: &ProposalRequest) -> Option<BatchFit> {
-    if worker
-        .node
-        .core
-        .lasting_level()
-        .lacks(Feature::TRANSACTION_BATCHES)
-    {
+    if !worker.node.core.has(Feature::TRANSACTION_BATCHES) {
         return None;
     }
     let fit = transaction::fit(&NodeGroups::new(worker, request), request);

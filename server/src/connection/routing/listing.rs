@@ -26,9 +26,8 @@ use bailiwick_replication::GroupId;
 use bailiwick_runtime::Backoff;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, Outcome, Page, check_flush_options, lookup_logged, scan_request,
+    CommandError, CommandRef, Flag, Outcome, Page, check_flush_options, lookup_logged, scan_request,
 };
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::fan_out::{FanOutRequest, targets};
 use super::join::all;
@@ -36,6 +35,7 @@ use super::reroute;
 use super::resolve::bypass_silent;
 use super::share::MARK_BITS;
 use crate::session::Weights;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Shortest and longest wait before a listing is tried again.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
@@ -449,9 +449,9 @@ impl FanOutRequest {
 
 /// Returns a group's part of FLUSHALL or FLUSHDB.
 pub(super) fn flush_words(command: CommandRef) -> RequestBuf {
-    let what: &[u8] = match command.name {
-        "flushall" => b"ALL",
-        _ => b"DB",
+    let what: &[u8] = match command.has(Flag::CrossesDatabases) {
+        true => b"ALL",
+        false => b"DB",
     };
     RequestBuf::of([&b"_FLUSH"[..], what])
 }

@@ -33,7 +33,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, FanOut, Handler, Timeout, timeout_of,
+    Command, CommandError, CommandRef, FanOut, Handler, Timeout, timeout_of,
 };
 
 use super::caller::Caller;
@@ -41,8 +41,8 @@ use super::pipeline::is_multi;
 use super::pipeline::resumption::Resumption;
 use super::pushes::track::CacheChecks;
 use super::reads::near::{accepts_copy, note_position, offer_to_copies};
-use super::scripts;
-use super::scripts::may_ask;
+use super::scripts::{self, may_ask};
+use crate::node::Node;
 use across::{runs_across, will_scatter};
 
 /// Where an admitted request runs.
@@ -101,9 +101,7 @@ impl Routing {
         let group = match routes.map(|routes| routes.of(&command, args)) {
             // An incomplete flush would go unnoticed, so the groups themselves are asked which
             // groups exist.
-            None if command.fan_out == FanOut::Flush
-                && caller.worker.node.core.host().is_some() =>
-            {
+            None if command.fan_out == FanOut::Flush && caller.node.core.host().is_some() => {
                 return Ok(Course::FanOut);
             }
             None => ROOT_GROUP,
@@ -154,7 +152,7 @@ impl Routing {
     /// Says in a proposal who may answer it, and in which order.
     #[inline]
     pub(super) fn prepare(&mut self, caller: &Caller, proposal: &mut Proposal) {
-        let (core, request) = (&caller.worker.node.core, &mut proposal.request);
+        let (core, request) = (&caller.node.core, &mut proposal.request);
         caller.sign(request);
         request.listener = caller.session.listener();
         if core.host().is_some() {
@@ -216,8 +214,25 @@ pub(crate) fn note_involved(
     for &group in groups {
         caller.session.marks.note_answer(group.into(), false);
         if has_written {
-            caller.session.marks.note_write(group.into());
-            cache.note_written_groups([group]);
+            note_write(caller, cache, group.into());
         }
     }
+}
+
+/// Where the keys of a request are, as far as this node knows.
+pub(super) fn route_now(node: &Node, command: &Command, args: Args<'_>) -> Route {
+    let routes = node.core.routes();
+    routes.map_or(Route::To(ROOT_GROUP.into()), |it| it.of(command, args))
+}
+
+/// The same for one key.
+pub(super) fn target_of_key(node: &Node, key: &[u8]) -> Target {
+    let routes = node.core.routes();
+    routes.map_or(ROOT_GROUP.into(), |it| it.target_of(key))
+}
+
+/// Notes that a group or open prefix may have logged something for the client.
+pub(super) fn note_write(caller: &mut Caller, cache: &mut CacheChecks, target: Target) {
+    caller.session.marks.note_write(target);
+    cache.note_written_groups(target.group());
 }

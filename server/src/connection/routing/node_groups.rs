@@ -174,12 +174,12 @@ impl NodeGroups {
             room: Reservation::new(self.memory.clone()),
             ..ProposalOutcome::default()
         };
-        let mut reads = Reads::latest(&self.worker, &group_replicas);
+        let mut reads = Reads::new(&self.worker, &group_replicas, None);
         let quota = outcome.room.patient_quota();
         let out = &mut Encoder::limited(&mut outcome.replies, self.protocol, &quota);
         let ran = reads
             .handler(group, (0, command, args))
-            .and_then(|handler| reads.run((command, handler), 0, args, (None, 0), out));
+            .and_then(|handler| reads.run((command, handler), 0, args, None, out));
         reads.finish();
         (ran == Some(Ok(())) && !out.is_cut()).then_some(outcome)
     }
@@ -192,14 +192,12 @@ impl GroupAccess for NodeGroups {
         if let Some(outcome) = self.read_here(group, words.get(0)) {
             return Box::pin(ready(outcome));
         }
-        let (ticket, mut proposal, command) =
-            prepared(&self.worker, words.get(0), 0, self.protocol);
-        if command.is_write() {
+        let (ticket, mut proposal) = prepared(&self.worker, words.get(0), 0, self.protocol);
+        if !proposal.request.is_read_only() {
             self.send_deferred(group);
         }
         proposal.request.target = group.into();
         (proposal.request.author, proposal.request.client) = (self.author, self.client);
-        proposal.request.note_scripts();
         if self.is_tracked && proposal.request.runs_script {
             // The decider must not register the keys: other groups announce the changes of borrowed ones.
             proposal.request.reader = ANONYMOUS_READER;
@@ -256,7 +254,7 @@ impl GroupAccess for NodeGroups {
 
     fn hints(&self) -> Option<&ScriptHints> {
         let node = &self.worker.node;
-        (node.core.lasting_level().has(Feature::TRANSACTION_CALLS)).then_some(&node.script_hints)
+        (node.core.has(Feature::TRANSACTION_CALLS)).then_some(&node.script_hints)
     }
 
     async fn rehearse(&self, mut rehearsal: Rehearsal) -> (Rehearsal, Progress) {

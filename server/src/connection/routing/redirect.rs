@@ -17,6 +17,7 @@ use bailiwick_state_machine::commands::{
 use super::Routing;
 use crate::clients::ClientFlag;
 use crate::connection::caller::Caller;
+use crate::connection::keys_named;
 use crate::node::Node;
 
 impl Routing {
@@ -44,18 +45,15 @@ impl Routing {
         if command.keys == Keys::None {
             return None;
         }
-        let node = &*caller.worker.node;
+        let node = &*caller.node;
         let me = node.core.place()?.node;
         let context = LocalView {
             node,
             me,
             routes: node.core.routes(),
-            reads_copies: caller.session.client.has(ClientFlag::Readonly)
-                && command.has(Flag::Readonly),
+            reads_copies: caller.client.has(ClientFlag::Readonly) && command.has(Flag::Readonly),
         };
-        let keys: Vec<&[u8]> = (command.keys.indexes(args))
-            .map(|index| args.arg(index))
-            .collect();
+        let keys: Vec<&[u8]> = keys_named(&command, args).collect();
         let keys = keys.iter().copied();
         let asks_for_all = caller.session.redirects_all;
         let mut elsewhere =
@@ -82,7 +80,7 @@ impl Routing {
         }
         let (slot, leader) = elsewhere?;
         let address = node.address_of(leader, caller.session.port)?;
-        node.introduce_masters(&caller.session.client);
+        node.introduce_masters(&caller.client);
         let address = address.bare();
         Some(CommandError::composed(format!("MOVED {slot} {address}")))
     }

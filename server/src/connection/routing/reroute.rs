@@ -22,15 +22,16 @@ use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::locator::Locator;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
-use bailiwick_frame::{Encoder, Protocol, RequestBuf};
+use bailiwick_frame::{Encoder, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, Unserved, WITHDRAWN};
 use bailiwick_state_machine::commands::CommandError;
 
+use super::ask::{Asking, ask_group};
 use super::companions::companions;
 use super::fan_out::ask_several;
 use super::lock_wait::LockWait;
 use super::resolve::bypass_silent;
-use super::{Routing, across, note_involved};
+use super::{Routing, across, note_involved, note_write};
 use crate::connection::caller::Caller;
 use crate::connection::pushes::track::CacheChecks;
 use crate::connection::scripts::{confirm_rerouted, supply_proposal};
@@ -60,13 +61,11 @@ impl Routing {
         };
         for lost in unserved {
             if is_too_late(&lost.not_served, deadline) && awaited != Some(lost.item) {
-                caller.worker.node.note_error(&lost.not_served.to_string());
+                caller.node.note_error(&lost.not_served.to_string());
                 continue;
             }
-            proposal
-                .outcome
-                .replies
-                .extend_from_slice(&replies[written..lost.reply.start]);
+            let before = &replies[written..lost.reply.start];
+            proposal.outcome.replies.extend_from_slice(before);
             written = lost.reply.end;
             if proposal.has_enough_before(lost.item) {
                 return proposal.hand_back(lost.item);
@@ -76,11 +75,7 @@ impl Routing {
                     request,
                     database,
                     command,
-                } => Item::Command {
-                    request,
-                    database,
-                    command,
-                },
+                } => Item::command(request, database, command),
                 _ => std::mem::replace(&mut proposal.request.items[lost.item], Item::Expire(0)),
             };
             // The confirmations belong to this proposal, and come with the reply.
@@ -88,22 +83,16 @@ impl Routing {
                 Item::Transaction(transaction) => transaction.multi.take(),
                 _ => None,
             };
-            let mut internal_request = single(caller.worker.clone().ticket(), proposal, item);
+            let mut asking = single(caller.worker.ticket(), proposal, item);
             if !matches!(
                 lost.not_served,
                 NotServed::Held { .. } | NotServed::Gone { .. }
             ) {
                 // After a move, the next group may be of a level that takes no answers.
-                internal_request.1.request.given = proposal.request.given.clone();
+                asking.1.request.given = proposal.request.given.clone();
             }
-            let mut found = match pursue(
-                &caller.worker,
-                internal_request,
-                (lost.not_served, std::mem::take(&mut companions)),
-                deadline,
-            )
-            .await
-            {
+            let clues = (lost.not_served, std::mem::take(&mut companions));
+            let mut found = match pursue(&caller.worker, asking, clues, deadline).await {
                 Ok(found) => found,
                 Err(fan_out) => {
                     cache.note_moved_keys(caller);
@@ -113,31 +102,26 @@ impl Routing {
             // One reply replaces one placeholder.
             found.check_answered();
             cache.note_script_reads(caller, &mut found);
-            let is_script = matches!(found.request.items[..], [Item::Command { command, .. }] if command.runs_script());
+            let is_script =
+                found.request.runs_script && matches!(found.request.items[0], Item::Command { .. });
             if found.request.target != target || !found.outcome.involved.is_empty() && !is_script {
                 cache.note_moved_keys(caller);
             }
             if found.outcome.replies.starts_with(b"-") && Instant::now() >= deadline {
                 self.resumption.note_stalled(target);
             }
-            let denied = found
-                .outcome
-                .denied
-                .drain(..)
-                .map(|(_, call)| (lost.item, call));
-            proposal.outcome.denied.extend(denied);
+            for (_, call) in found.outcome.denied.drain(..) {
+                proposal.outcome.denied.push((lost.item, call));
+            }
             if let Some(Item::Transaction(mut transaction)) = found.request.items.pop() {
                 transaction.multi = multi;
                 proposal.request.items[lost.item] = Item::Transaction(transaction);
             }
-            caller
-                .session
-                .marks
-                .note_answer(found.request.target, found.outcome.ran_here);
+            let marks = &mut caller.session.marks;
+            marks.note_answer(found.request.target, found.outcome.ran_here);
             let is_write = proposal.request.items[lost.item].is_write();
             if is_write {
-                caller.session.marks.note_write(found.request.target);
-                cache.note_written_groups(found.request.target.group());
+                note_write(caller, cache, found.request.target);
             }
             note_involved(caller, cache, &found.outcome.involved, is_write);
             if proposal.outcome.involved.is_empty() {
@@ -146,11 +130,9 @@ impl Routing {
             if !proposal.add_reply(lost.item, &found.outcome.replies) {
                 return;
             }
-            proposal
-                .outcome
-                .failures
-                .append(&mut found.outcome.failures);
-            proposal.outcome.is_discarded = found.outcome.is_discarded;
+            let outcome = &mut proposal.outcome;
+            outcome.failures.append(&mut found.outcome.failures);
+            outcome.is_discarded = found.outcome.is_discarded;
         }
         proposal
             .outcome
@@ -191,10 +173,7 @@ pub(super) async fn locate(worker: &Rc<Worker>, locator: &mut Locator, pause: Du
     let core = &worker.node.core;
     while let Some((group, command)) = core.routes().and_then(|it| locator.request(it.view())) {
         let words = RequestBuf::of(command.iter().map(Vec::as_slice));
-        let (ticket, mut asking, _) =
-            super::ask::prepared(worker, words.get(0), 0, Protocol::Resp2);
-        asking.request.target = group.into();
-        let answer = internal_request::answer(&*ticket.submit(asking).await);
+        let answer = internal_request::answer(&*ask_group(worker, group, &words).await);
         if let Some(routes) = core.routes() {
             locator.answered(routes.view(), answer);
         }
@@ -202,7 +181,7 @@ pub(super) async fn locate(worker: &Rc<Worker>, locator: &mut Locator, pause: Du
 }
 
 /// Makes a proposal of one item of another proposal.
-fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) {
+fn single(ticket: Ticket, of: &Proposal, item: Item) -> Asking {
     let mut proposal = ticket.proposal();
     proposal.request.target = of.request.target;
     proposal.request.protocol = of.request.protocol;
@@ -217,11 +196,7 @@ fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) 
             command,
         } => {
             proposal.request.set_request(of.request.args(request));
-            Item::Command {
-                request: 0,
-                database,
-                command,
-            }
+            Item::command(0, database, command)
         }
         item => item,
     };
@@ -259,18 +234,12 @@ pub(super) fn take_lost(proposal: &mut Proposal) -> Option<NotServed> {
 /// of the last attempt is the reply. A request that no single group can run any more is refused.
 pub(crate) async fn reroute(
     worker: &Rc<Worker>,
-    internal_request: (Ticket, Box<Proposal>),
+    asking: Asking,
     not_served: NotServed,
     deadline: Instant,
 ) -> Box<Proposal> {
-    pursue(
-        worker,
-        internal_request,
-        (not_served, BTreeSet::new()),
-        deadline,
-    )
-    .await
-    .unwrap_or_else(|mut fan_out| {
+    let found = pursue(worker, asking, (not_served, BTreeSet::new()), deadline);
+    found.await.unwrap_or_else(|mut fan_out| {
         fan_out.fail(&CommandError::CROSSSLOT);
         fan_out
     })
@@ -279,7 +248,7 @@ pub(crate) async fn reroute(
 /// Like [`reroute`], but a request that would be refused is returned as an error, unanswered.
 async fn pursue(
     worker: &Rc<Worker>,
-    (ticket, mut proposal): (Ticket, Box<Proposal>),
+    (ticket, mut proposal): Asking,
     (mut not_served, companions): (NotServed, BTreeSet<Vec<u8>>),
     deadline: Instant,
 ) -> Result<Box<Proposal>, Box<Proposal>> {

@@ -22,6 +22,7 @@ use bailiwick_state_machine::commands::{
 };
 
 use crate::connection::caller::Caller;
+use crate::connection::keys_named;
 
 /// Time between two looks at a directory that is being filled.
 const POLL: Duration = Duration::from_millis(5);
@@ -29,7 +30,7 @@ const LONGEST_POLL: Duration = Duration::from_millis(100);
 
 /// Waits for the records that these requests depend on.
 pub(crate) async fn resolve_prefixes(caller: &Caller, pipeline: &ProposalRequest) {
-    let node = &caller.worker.node;
+    let node = &caller.node;
     let is_new = || node.core.may_lack_records() && node.core.partial_directory().is_none();
     let until = Instant::now() + LOOKUP_TIMEOUT;
     while is_new()
@@ -40,7 +41,7 @@ pub(crate) async fn resolve_prefixes(caller: &Caller, pipeline: &ProposalRequest
         tokio::time::sleep(POLL).await;
     }
     let wanted = wanted_records(caller, pipeline);
-    let overlay = caller.worker.node.core.partial_directory();
+    let overlay = caller.node.core.partial_directory();
     if let Some(overlay) = overlay.filter(|_| caller.session.login.is_authenticated) {
         for records in wanted {
             if let WantedRecords::Unanswered(keys) = &records {
@@ -59,7 +60,7 @@ pub(crate) async fn resolve_prefixes(caller: &Caller, pipeline: &ProposalRequest
 
 /// Whether the pipeline has a write that would be sent to another region.
 fn writes_abroad(caller: &Caller, pipeline: &ProposalRequest) -> bool {
-    let node = &caller.worker.node;
+    let node = &caller.node;
 
     (0..pipeline.requests.len()).any(|request| {
         let args = pipeline.args(request);
@@ -68,7 +69,7 @@ fn writes_abroad(caller: &Caller, pipeline: &ProposalRequest) -> bool {
 }
 
 fn wanted_records(caller: &Caller, pipeline: &ProposalRequest) -> Vec<WantedRecords> {
-    let node = &caller.worker.node;
+    let node = &caller.node;
     use NodeCommand as C;
     let mut wants_each = caller.session.queued.is_some() || caller.session.redirects();
     let (mut keys, mut heads, mut unanswered) = (Vec::new(), Vec::new(), Vec::new());
@@ -98,9 +99,9 @@ fn wanted_records(caller: &Caller, pipeline: &ProposalRequest) -> Vec<WantedReco
             || !is_divisible && command.keys.indexes(args).nth(1).is_some()
             || goes_abroad(&node.core, &command, args)
         {
-            keys.extend(command.keys.indexes(args).map(|index| args.arg(index)));
+            keys.extend(keys_named(&command, args));
         } else if has_silent_groups {
-            let named = command.keys.indexes(args).map(|index| args.arg(index));
+            let named = keys_named(&command, args);
             unanswered.extend(
                 named
                     .chain(listed_head(&command, args))

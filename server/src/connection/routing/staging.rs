@@ -25,12 +25,11 @@ impl FanOutRequest {
         out: &mut Encoder<'_>,
     ) -> Outcome {
         if command.is_write()
-            || self
+            || !self
                 .worker
                 .node
                 .core
-                .lasting_level()
-                .lacks(Feature::TRANSACTIONS_ACROSS_GROUPS)
+                .has(Feature::TRANSACTIONS_ACROSS_GROUPS)
         {
             return Err(CommandError::composed(format!(
                 "ERR keys cannot be restored during an upgrade; {FINISH_UPGRADE}"

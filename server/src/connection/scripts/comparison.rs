@@ -334,8 +334,8 @@ async fn start_if_needed(
 ) -> Result<impl Future<Output = Result<(), Failure>>, Unconfirmed> {
     let node = node.clone();
     let started = blocking::start(move || {
-        let is_needed = node.core.lasting_level().has(Feature::ROOT_SCRIPTS)
-            && !node.following.is_active(&(node.clone() as _));
+        let is_needed =
+            node.core.has(Feature::ROOT_SCRIPTS) && !node.following.is_active(&(node.clone() as _));
         if is_needed { work(&node.core) } else { Ok(()) }
     });
     started.await.map_err(|_| Unconfirmed::Unfinished)

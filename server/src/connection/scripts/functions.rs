@@ -47,7 +47,7 @@ impl Scripting {
         let Route::To(Target::Group(group)) = route else {
             return false;
         };
-        let mut needed = callees(transaction).filter(|it| can_be_missed(&caller.worker.node, *it));
+        let mut needed = callees(transaction).filter(|it| can_be_missed(&caller.node, *it));
         needed.any(|it| self.must_confirm(caller, (group, it), !transaction.has_write()))
     }
 
@@ -58,7 +58,7 @@ impl Scripting {
         routing: &Routing,
         args: Args<'_>,
     ) -> Outcome {
-        let (node, command) = (&caller.worker.node, lookup(args)?);
+        let (node, command) = (&caller.node, lookup(args)?);
         let call = || group_of_call(caller, routing, node.core.routes().as_ref(), command, args);
         let Some((group, callee)) = call() else {
             return Ok(());
@@ -86,7 +86,7 @@ impl Scripting {
         {
             return false;
         }
-        let is_doubtful = is_doubtful(&caller.worker.node.core, group, callee);
+        let is_doubtful = is_doubtful(&caller.node.core, group, callee);
         self.confirmed
             .extend((!is_doubtful).then_some((group, callee)));
         is_doubtful
@@ -106,12 +106,12 @@ pub(crate) async fn confirm_transactions(caller: &Caller, request: &ProposalRequ
             needed.extend(callees(it));
         }
     }
-    confirm_target(&caller.worker.node, group, needed, request).await
+    confirm_target(&caller.node, group, needed, request).await
 }
 
 /// Whether the client's reads accept old data, and may not need the group at all.
 fn accepts_old_functions(caller: &Caller, group: GroupId) -> bool {
-    let (core, client) = (&caller.worker.node.core, &caller.session.client);
+    let (core, client) = (&caller.node.core, &caller.client);
     let is_member =
         || (core.group_replicas.get(group)).is_some_and(|it| it.standing().takes_part());
     client.has(ClientFlag::Readonly)

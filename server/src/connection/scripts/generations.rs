@@ -82,12 +82,7 @@ pub(super) fn found_in(reply: &[u8]) -> Option<FoundScripts> {
 /// Hears of the flushes that this node may have missed, once after each interruption that concerns a
 /// group. Its own replicas tell at once, and the other groups in the background.
 pub(super) fn survey(node: &Arc<Node>, group: GroupId) {
-    if !has_peers(&node.core)
-        || node
-            .core
-            .lasting_level()
-            .lacks(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
-    {
+    if !has_peers(&node.core) || !node.core.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS) {
         return;
     }
     let connectivity = Some(Connectivity::of(&node.core, group));
@@ -122,12 +117,7 @@ pub(super) async fn catch_up(
     survey(node, group);
     let mut generation = 0;
     let mut has_asked = false;
-    while generation < latest()
-        && node
-            .core
-            .lasting_level()
-            .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
-    {
+    while generation < latest() && node.core.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS) {
         let wanted = latest().to_string();
         // A read spares the log an entry for each thread of each node.
         let round = match std::mem::replace(&mut has_asked, true) {

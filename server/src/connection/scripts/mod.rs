@@ -41,7 +41,7 @@ use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, FoundScripts, Outcome, check_script_flush, lookup,
+    CommandError, CommandRef, FoundScripts, Outcome, ScriptCall, check_script_flush, lookup,
 };
 
 use self::comparison::{Callee, confirm};
@@ -86,20 +86,10 @@ pub(super) struct Scripting {
     /// The groups in which functions or scripts may be called until the pass ends.
     confirmed: BTreeSet<(GroupId, Callee)>,
     /// True if one of the gathered commands has to go with the rights of its user.
-    has_rights_to_add: bool,
+    pub(super) has_rights_to_add: bool,
 }
 
 impl Scripting {
-    /// Notes a command that is gathered, and whether it [needs rights](needs_rights).
-    #[inline]
-    pub(super) fn note_item(&mut self, needs_rights: bool) {
-        self.has_rights_to_add |= needs_rights;
-    }
-
-    pub(super) fn has_rights_to_add(&self) -> bool {
-        self.has_rights_to_add
-    }
-
     #[inline]
     pub(super) fn end_pass(&mut self) {
         if !self.confirmed.is_empty() {
@@ -109,7 +99,7 @@ impl Scripting {
 
     /// Gives the scripts of a proposal what only this node knows.
     pub(super) fn prepare(&mut self, caller: &Caller, proposal: &mut Proposal) {
-        proposal.request.client = caller.session.client.id;
+        proposal.request.client = caller.client.id;
         proposal.request.given =
             questions::listeners_for(caller, proposal).map(|told| (told, false));
         defer_own_messages(caller);
@@ -129,12 +119,12 @@ impl FanOutRequest {
         out: &mut Encoder<'_>,
     ) -> Outcome {
         let core = &self.worker.node.core;
-        if command.parent == "function" {
+        if command.changes_libraries() {
             out.raw(&self.change_libraries(args).await?);
             return Ok(());
         }
         let words = Vec::from_iter(args.iter());
-        if command.name == "flush" {
+        if command.only_removes() {
             check_script_flush(args)?;
             return self.flush_scripts(&words).await.map(|()| out.ok());
         }
@@ -144,7 +134,7 @@ impl FanOutRequest {
         }
         // Near groups may have missed a flush, and would drop a new script when they hear of it.
         generations::survey(&self.worker.node, ROOT_GROUP);
-        if command.name == "exists" {
+        if !command.is_write() {
             let found = self.find_scripts(&words[2..]).await?;
             out.array(found.len());
             found.into_iter().for_each(|it| out.integer(it.into()));
@@ -294,25 +284,26 @@ impl FanOutRequest {
 /// Whether the pipeline may have an `EVALSHA` that runs in one of several groups.
 #[inline]
 pub(super) fn may_be_lacking(caller: &Caller, pipeline: &ProposalRequest) -> bool {
-    if caller.worker.node.core.host().is_none() {
+    if caller.node.core.host().is_none() {
         return false;
     }
 
     (0..pipeline.requests.len()).any(|request| {
         let name = pipeline.args(request).get(0);
+        // Only such names are worth a lookup, which comes later.
         matches!(name, Some([b'e' | b'E', b'v' | b'V', _, _, _, ..]))
-    }) && caller.worker.node.core.routes().is_some()
+    }) && caller.node.core.routes().is_some()
 }
 
 /// Whether these requests of the pipeline may have left a script in one group only.
 pub(super) fn may_have_loaded(pipeline: &ProposalRequest, requests: Range<usize>) -> bool {
-    let mut names = requests.filter_map(|request| pipeline.args(request).get(0));
-    names.any(|it| it.eq_ignore_ascii_case(b"eval"))
+    let mut commands = requests.flat_map(|at| lookup(pipeline.args(at)));
+    commands.any(|it| it.script_call() == Some(ScriptCall::Text))
 }
 
 /// Gives groups the scripts that the pipeline calls from this request on, as far as they can be found.
 pub(super) async fn supply_from(caller: &Caller, pipeline: &ProposalRequest, first: usize) {
-    let core = &caller.worker.node.core;
+    let core = &caller.node.core;
     let routes = core
         .routes()
         .filter(|_| caller.session.login.is_authenticated);
@@ -323,7 +314,7 @@ pub(super) async fn supply_from(caller: &Caller, pipeline: &ProposalRequest, fir
         let args = pipeline.args(request);
         let command = lookup(args)
             .ok()
-            .filter(|it| it.name.starts_with("evalsha"))?;
+            .filter(|it| it.script_call() == Some(ScriptCall::Digest))?;
         let Route::To(Target::Group(group)) = routes.of(&command, args) else {
             return None;
         };

@@ -11,27 +11,26 @@ use std::time::Instant;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::Route;
-use bailiwick_frame::{Args, Encoder, RequestBuf};
+use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Proposal, Target};
 use bailiwick_replication::{Feature, GroupId};
 use bailiwick_services::acl::AclLogContext;
 use bailiwick_state_machine::commands::{
-    Answers, CommandError, CommandRef, Flag, Handler, Keys, Listening, NodeCommand, Question, find,
-    is_question, lookup, text_may_ask,
+    Answers, CommandError, CommandRef, Flag, Handler, Keys, Listening, NodeCommand, Question,
+    ScriptCall, find, is_question, lookup, text_may_ask,
 };
 
 use super::rights::{add_rights, needs_rights};
-use crate::commands;
-use crate::commands::{Flow, NodeContext, Pending};
-use crate::connection::blocking;
+use crate::commands::{Flow, Pending};
 use crate::connection::caller::Caller;
 use crate::connection::measure::hot_keys::count_keys;
 use crate::connection::measure::timing::note_separate;
 use crate::connection::pushes::defer_own_messages;
 use crate::connection::pushes::track::CacheChecks;
 use crate::connection::routing::ask::{ask, ask_for, nanos_of, prepared};
-use crate::connection::routing::{batches, note_involved};
+use crate::connection::routing::{note_involved, note_write, route_now};
+use crate::connection::{blocking, node_command};
 use crate::pubsub::{Message, SubscriptionKind};
 use crate::session::Session;
 use crate::worker::Worker;
@@ -41,6 +40,9 @@ const MAX_TOLD: usize = 32;
 
 /// Maximum number of scripts remembered.
 const MAX_REMEMBERED: usize = 1000;
+
+const NOT_ALLOWED: CommandError =
+    CommandError::text("ERR This Redis command is not allowed from script");
 
 /// Whether a request runs a script that may ask this node for something.
 pub(crate) fn may_ask(
@@ -56,14 +58,11 @@ pub(crate) fn may_ask(
         return true;
     }
     let name = args.arg(1);
-    let state = || {
-        let group_replica = worker.node.core.group_replicas.get(group)?;
-        Some(group_replica.clone())
-            .filter(|group_replica| group_replica.has(Feature::LEVEL_6_COMMANDS))
-    };
-    match command.name {
-        "eval" | "eval_ro" => text_may_ask(name),
-        "fcall" | "fcall_ro" => state().is_some_and(|group_replica| {
+    let replica = || worker.node.core.group_replicas.get(group);
+    let replica = || replica().filter(|it| it.has(Feature::LEVEL_6_COMMANDS));
+    match command.script_call() {
+        Some(ScriptCall::Text) => text_may_ask(name),
+        Some(ScriptCall::Function) => replica().is_some_and(|group_replica| {
             let state = group_replica.state_unless_held();
             state.is_some_and(|state| state.scripts.function_may_ask(name) == Some(true))
         }),
@@ -72,7 +71,7 @@ pub(crate) fn may_ask(
             if let Some(may_ask) = remembered.get(name) {
                 return *may_ask;
             }
-            let found = state().and_then(|group_replica| {
+            let found = replica().and_then(|group_replica| {
                 let state = group_replica.state_unless_held()?;
                 state.scripts.script_may_ask(name)
             });
@@ -89,17 +88,17 @@ pub(crate) fn may_ask(
 
 /// Whether scripts of a group may receive answers from this node.
 fn tells(caller: &Caller, target: Target) -> bool {
-    let group_replica = caller.worker.node.core.group_replicas.get(target);
+    let group_replica = caller.node.core.group_replicas.get(target);
     group_replica.is_some_and(|group_replica| group_replica.has(Feature::LEVEL_6_COMMANDS))
 }
 
 /// Returns the listeners to send along with a proposal's scripts; `None` if there are none.
 pub(crate) fn listeners_for(caller: &Caller, proposal: &Proposal) -> Option<Arc<Answers>> {
-    let (node, target) = (&caller.worker.node, proposal.request.target);
+    let (node, target) = (&caller.node, proposal.request.target);
     let tells_any_group = || {
         target.group().is_some()
-            && node.shows_standalone(&caller.session.client)
-            && node.core.lasting_level().has(Feature::SCRIPT_ANSWERS)
+            && node.shows_standalone(&caller.client)
+            && node.core.has(Feature::SCRIPT_ANSWERS)
     };
     let is_told = proposal.request.runs_script && (tells(caller, target) || tells_any_group());
     is_told.then(|| listeners_of(&caller.worker, proposal))?
@@ -129,11 +128,11 @@ pub(crate) async fn run_alone(
         let proposal = &mut asking.1;
         caller.sign(&mut proposal.request);
         proposal.request.reader = session.caching_client();
-        proposal.request.note_scripts();
-        let target = match worker.node.core.routes().map(|it| it.of(&asking.2, sent)) {
-            Some(Route::To(target)) => Some(target),
-            Some(Route::Several) => None,
-            _ => Some(ROOT_GROUP.into()),
+
+        let target = match route_now(&caller.node, &command, args) {
+            Route::To(target) => Some(target),
+            Route::Several => None,
+            Route::Keyless => Some(ROOT_GROUP.into()),
         };
         proposal.request.target = target.unwrap_or(ROOT_GROUP.into());
         proposal.request.given = if target.is_none_or(|target| tells(caller, target)) {
@@ -145,14 +144,18 @@ pub(crate) async fn run_alone(
         if let Some(summoned) = blocking::summon(worker, &proposal.request) {
             blocking::await_summoned(summoned).await;
         }
-        let mut answered = ask_for(worker, asking, sent).await;
+        let mut answered = ask_for(worker, asking).await;
         let Some(NotServed::Asks { question }) =
             answered.outcome.unserved.pop().map(|it| it.not_served)
         else {
             break answered;
         };
         let question = Question::of_bytes(&question);
-        let reply = answer(caller, &question).await;
+        let reply = answer(caller, &question).await.unwrap_or_else(|refusal| {
+            let mut reply = Vec::new();
+            Encoder::new(&mut reply, Protocol::Resp2).error(&refusal.to_string());
+            reply
+        });
         let before = answers.take().unwrap_or_default();
         answers = Some(Arc::new(before.with_reply(question, reply)));
     };
@@ -173,8 +176,7 @@ pub(crate) async fn run_alone(
         caller.note_denied(AclLogContext::Lua, call, command);
     }
     if command.is_write() {
-        caller.session.marks.note_write(target);
-        cache.note_written_groups(target.group());
+        note_write(caller, cache, target);
     }
     note_involved(caller, cache, &outcome.involved, command.is_write());
     note_separate(
@@ -188,15 +190,11 @@ pub(crate) async fn run_alone(
 }
 
 /// Answers a script's question as this node would answer the client.
-async fn answer(caller: &Caller, question: &Question) -> Vec<u8> {
-    let mut reply = Vec::new();
-    let Ok(((protocol, database), words)) = question.read() else {
-        return error("ERR malformed question of a script");
-    };
-    let mut request = RequestBuf::default();
-    request.push(words);
-    let args = request.get(0);
-    let node = caller.worker.node.clone();
+async fn answer(caller: &Caller, question: &Question) -> Result<Vec<u8>, CommandError> {
+    let malformed = |_| CommandError::text("ERR malformed question of a script");
+    let ((protocol, database), words) = question.read().map_err(malformed)?;
+    let (request, mut reply) = (RequestBuf::of(words), Vec::new());
+    let (args, worker, node) = (request.get(0), &caller.worker, &caller.node);
     // To find out who would receive a message, the question comes without the message.
     if let Some(Handler::Node(which @ (NodeCommand::Publish | NodeCommand::Spublish))) =
         find(args.arg(0)).map(|it| it.handler)
@@ -206,69 +204,37 @@ async fn answer(caller: &Caller, question: &Question) -> Vec<u8> {
             channel: args.get(1).unwrap_or_default(),
             payload: b"",
         };
-        let received = node
-            .pubsub
-            .receivers(&message)
-            .count(node.shows_standalone(&caller.session.client));
+        let receivers = node.pubsub.receivers(&message);
+        let received = receivers.count(node.shows_standalone(&caller.client));
         Encoder::new(&mut reply, protocol).integer(received);
-        return reply;
+        return Ok(reply);
     }
-    let command = match lookup(args) {
-        Ok(command) => command,
-        Err(refusal) => return error(&refusal.to_string()),
-    };
+    let command = lookup(args)?;
     // Another node has sent the question, and may be wrong about what a script may call.
     let is_allowed = match command.handler {
         Handler::Node(NodeCommand::Debug) => node.debug_in_scripts.load(Ordering::Relaxed),
         _ => !command.has(Flag::Noscript) && !command.is_write(),
     };
     if !is_allowed {
-        return error("ERR This Redis command is not allowed from script");
+        return Err(NOT_ALLOWED);
     }
     let Handler::Node(which) = command.handler else {
-        let worker = caller.worker.clone();
-        return ask(&worker, args, database, protocol)
-            .await
-            .outcome
-            .replies
-            .clone();
+        return Ok(ask(worker, args, database, protocol).await.outcome.replies);
     };
     // The command runs in a session of its own, so it does not change the client's.
-    let mut session = Session::new(
-        caller.session.client.clone(),
-        caller.session.port,
-        caller.session.login.user.clone(),
-    );
+    let own = &caller.session;
+    let mut session = Session::new(own.client.clone(), own.port, own.login.user.clone());
     (session.protocol, session.database) = (protocol, database);
     if which == NodeCommand::Wait {
         // Scripts do not wait: like transactions, they get the current count.
-        (session.marks, session.runs_transaction) = (caller.session.marks.clone(), true);
+        (session.marks, session.runs_transaction) = (own.marks.clone(), true);
     }
-    let mut context = NodeContext {
-        start_router: &|| batches::start_router(caller.worker.clone()),
-        node: &node,
-        session: &mut session,
-        command,
-        args,
-        out: &mut reply,
-    };
-    let outcome = match commands::run(which, &mut context) {
-        Ok(Flow::Continue) => Ok(()),
-        Ok(Flow::Pending(Pending::Blocking(work))) => {
-            let worked = caller
-                .worker
-                .run_in_lane(command, args, protocol, work)
-                .await;
-            worked.map(|worked| reply = worked)
+    match node_command::run_in(worker, &mut session, (command, args), &mut reply)? {
+        Flow::Continue => Ok(reply),
+        Flow::Pending(Pending::Blocking(work)) => {
+            worker.run_in_lane(command, args, protocol, work).await
         }
-        Ok(_) => Err(CommandError::text(
-            "ERR This Redis command is not allowed from script",
-        )),
-        Err(refusal) => Err(refusal),
-    };
-    match outcome {
-        Ok(()) => reply,
-        Err(refusal) => error(&refusal.to_string()),
+        _ => Err(NOT_ALLOWED),
     }
 }
 
@@ -300,10 +266,4 @@ pub(crate) fn listeners_of(worker: &Worker, proposal: &Proposal) -> Option<Arc<A
         listeners.collect(),
         is_part,
     )))
-}
-
-fn error(text: &str) -> Vec<u8> {
-    let mut reply = Vec::new();
-    Encoder::new(&mut reply, bailiwick_frame::Protocol::Resp2).error(text);
-    reply
 }

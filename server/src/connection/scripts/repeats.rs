@@ -50,11 +50,7 @@ impl FanOutRequest {
     /// Returns true once on each node for each deletion of a library.
     async fn confirm_deletion(&self, library: &[u8]) -> bool {
         let node = &self.worker.node;
-        if node
-            .core
-            .lasting_level()
-            .lacks(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
-        {
+        if !node.core.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS) {
             return false;
         }
         let request = RequestBuf::of([&b"_DELETEDAT"[..], library]);

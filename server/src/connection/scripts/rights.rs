@@ -2,12 +2,14 @@
 //!
 //! Each replica checks the calls of such a script, so it goes to its group behind `_AS` and the rights
 //! of its user. The steps of a transaction are copied anyway, and get them then. A single command is
-//! gathered as it is, and has a substitute only while its proposal is under way.
+//! gathered as it is, and has a substitute only while its proposal is under way; one that only reads
+//! has `_AS_RO`.
 //!
 //! *Invariant: a script that needs rights runs nowhere without them.*
 
 use bailiwick_frame::{Args, ReplyRef, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, Substitutes};
+use bailiwick_replication::Feature;
 use bailiwick_services::acl::AclLogContext;
 use bailiwick_state_machine::commands::{CommandRef, Flag, Keys, find};
 
@@ -21,7 +23,7 @@ const MAX_SUBSTITUTED_BYTES: usize = 16 << 20;
 #[inline]
 pub(crate) fn needs_rights(caller: &Caller, command: CommandRef) -> bool {
     let lacks_commands = || {
-        let settings = caller.worker.node.settings.load();
+        let settings = caller.node.settings.load();
         !settings.directives.renames.script_rules().is_empty()
     };
     command.runs_script()
@@ -29,24 +31,40 @@ pub(crate) fn needs_rights(caller: &Caller, command: CommandRef) -> bool {
         && (!caller.session.login.user.is_free() || lacks_commands())
 }
 
-/// Appends a request to `wrapped` with the rights of its user, less the commands that this node has
+/// Appends a request to a buffer with the rights of its user, less the commands that this node has
 /// renamed. Returns the command and the index that it has there.
 pub(crate) fn add_rights(
     caller: &Caller,
     args: Args<'_>,
-    wrapped: &mut RequestBuf,
+    to: &mut RequestBuf,
 ) -> (CommandRef, usize) {
-    let settings = caller.worker.node.settings.load();
-    caller
-        .session
-        .login
-        .wrap_script(settings.directives.renames.script_rules(), args, wrapped)
+    wrap(caller, b"_AS", args, to)
+}
+
+fn wrap(
+    caller: &Caller,
+    wrapper: &[u8],
+    args: Args<'_>,
+    to: &mut RequestBuf,
+) -> (CommandRef, usize) {
+    let (settings, login) = (caller.node.settings.load(), &caller.session.login);
+    login.wrap_script(
+        (wrapper, settings.directives.renames.script_rules()),
+        args,
+        to,
+    )
 }
 
 /// Has the scripts among the items proposed with the rights of their user.
 pub(super) fn substitute(caller: &Caller, proposal: &mut Proposal) {
     let (asked, mut substitutes) = (&mut proposal.request, Box::<Substitutes>::default());
-    let mut kept = 0;
+    // A group elsewhere may be of a lower level. `_AS` is logged, whatever it wraps.
+    let (core, level_9) = (&caller.node.core, Feature::LEVEL_9_COMMANDS);
+    let replica = core.group_replicas.get(asked.target);
+    let (takes_reads, mut kept) = (
+        core.has(level_9) && replica.is_some_and(|it| it.has(level_9)),
+        0,
+    );
     for item in &mut asked.items {
         if substitutes.requests.bytes_len() > MAX_SUBSTITUTED_BYTES {
             break;
@@ -59,7 +77,9 @@ pub(super) fn substitute(caller: &Caller, proposal: &mut Proposal) {
         {
             let args = asked.requests.args(*request, &asked.buffer);
             substitutes.replaced.push((*request, *command));
-            *command = add_rights(caller, args, &mut substitutes.requests).0;
+            let is_read = takes_reads && !command.is_write();
+            let wrapper: &[u8] = if is_read { b"_AS_RO" } else { b"_AS" };
+            *command = wrap(caller, wrapper, args, &mut substitutes.requests).0;
         }
         kept += 1;
     }

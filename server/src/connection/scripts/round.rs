@@ -47,11 +47,7 @@ impl<'a> Round<'a> {
 
     /// Prefers these words where level 8 allows them.
     pub(super) fn at_level_8(mut self, words: &[&'a [u8]]) -> Self {
-        if self
-            .core
-            .lasting_level()
-            .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
-        {
+        if self.core.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS) {
             self.fallback = Some(std::mem::replace(&mut self.words, words.to_vec()));
         }
         self

@@ -7,7 +7,7 @@ use bailiwick_cluster::routing::function_hold::FunctionHold;
 use bailiwick_frame::{Args, Encoder, ErrorCode, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Transaction};
 use bailiwick_replication::Feature;
-use bailiwick_state_machine::commands::{CommandError, Outcome, lookup};
+use bailiwick_state_machine::commands::{CommandError, Outcome, ScriptCall, lookup};
 
 use super::functions::confirm_transactions;
 use super::libraries::{distribute_libraries, hold_functions};
@@ -51,11 +51,7 @@ pub(crate) async fn share_changes(
     if let [Item::Transaction(transaction)] = &proposal.request.items[..]
         && transaction.commands().any(|it| it.0.changes_scripts())
         && matches!(outcome.replies.get(start..), Some([b'*', b'1'..=b'9', ..]))
-        && worker
-            .node
-            .core
-            .lasting_level()
-            .has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
+        && worker.node.core.has(Feature::SCRIPT_CHANGES_ACROSS_GROUPS)
         && let Err(error) = share_steps(caller, transaction, hold).await
     {
         outcome.replies.truncate(start);
@@ -78,17 +74,16 @@ async fn share_steps(
     };
     let mut has_flushed = false;
     for (command, _, args) in transaction.commands() {
-        match (command.parent, command.name) {
-            ("script", name @ ("load" | "flush")) => {
-                has_flushed |= name == "flush";
-                repeat_everywhere(caller, args).await?;
-            }
+        if command.changes_scripts() && !command.changes_libraries() {
+            has_flushed |= command.only_removes();
+            repeat_everywhere(caller, args).await?;
+        } else if has_flushed
+            && command.is_write()
+            && command.script_call() == Some(ScriptCall::Text)
+        {
             // The repeated flush has also removed this script.
-            ("", "eval") if has_flushed => {
-                let load = RequestBuf::of([&b"SCRIPT"[..], b"LOAD", args.arg(1)]);
-                repeat_everywhere(caller, load.get(0)).await?;
-            }
-            _ => {}
+            let load = RequestBuf::of([&b"SCRIPT"[..], b"LOAD", args.arg(1)]);
+            repeat_everywhere(caller, load.get(0)).await?;
         }
     }
     distributed

@@ -29,11 +29,10 @@ use bailiwick_state_machine::commands::{
 use bailiwick_state_machine::state::{State, Watched};
 
 use super::caller::Caller;
-use super::measure::monitors;
-use super::measure::monitors::is_monitored;
+use super::measure::monitors::{self, is_monitored};
 use super::pushes::track::CacheChecks;
 use super::routing::across::{can_span, may_lock_whole_groups};
-use super::{admission, node_command, pushes, scripts};
+use super::{admission, keys_named, node_command, pushes, scripts};
 use crate::clients::ClientFlag;
 use crate::commands::{Flow, NodeOutcome};
 use crate::session::{Queued, QueuedStep, Session};
@@ -43,7 +42,11 @@ use node_steps::ExecProgress;
 /// bytes have 32 bits.
 const MAX_QUEUED_BYTES: usize = 1 << 30;
 
-/// What a connection keeps from an EXEC until its group has answered.
+const NOT_ALLOWED: CommandError =
+    CommandError::text("ERR Command not allowed inside a transaction");
+const TOO_LARGE: CommandError = CommandError::text("ERR the transaction is too large for the log");
+
+/// What a connection keeps about its transactions, mostly from an EXEC until its answer.
 #[derive(Default)]
 pub(super) struct Transactions {
     /// The database to return to if it turns out not to run.
@@ -51,6 +54,8 @@ pub(super) struct Transactions {
     /// True if it had an administrative command, which runs before its group is asked.
     ran_admin: bool,
     suspended: Option<Box<ExecProgress>>,
+    /// What [`lacks_memory`] has said in this pass.
+    pub(super) lacks_memory: Option<bool>,
 }
 
 impl Transactions {
@@ -84,10 +89,8 @@ impl Transactions {
         }
         let mut transaction = Box::new(Transaction {
             watched,
-            steps: Vec::new(),
             arguments: queued.arguments,
-            multi: None,
-            across: None,
+            ..Transaction::default()
         });
         // A wrapped script carries the user's rights, which are checked when it runs.
         let is_public = |step: &&QueuedStep| !step.command.has(Flag::Internal);
@@ -110,12 +113,8 @@ impl Transactions {
                     && may_be_unchanged(caller, target, &transaction.watched)
             }
             None => {
-                transaction.across = Some(
-                    watched_in
-                        .iter()
-                        .map(|it| it.group().unwrap_or(ROOT_GROUP))
-                        .collect(),
-                );
+                let groups = watched_in.iter().map(|it| it.group().unwrap_or(ROOT_GROUP));
+                transaction.across = Some(groups.collect());
                 let mut watched = watched_in.iter().zip(transaction.watched.chunks(1));
                 watched.all(|(target, key)| {
                     target.group().is_some() && may_be_unchanged(caller, *target, key)
@@ -124,15 +123,12 @@ impl Transactions {
         };
         let target = only.unwrap_or(ROOT_GROUP.into());
         if is_unchanged {
-            let (node, session) = (&caller.worker.node, &caller.session);
+            let (node, session) = (&caller.node, &caller.session);
             for step in &queued.steps {
                 node.audit_flush(&session.client, step.command, session.database);
                 if is_monitored(caller) {
-                    monitors::show(
-                        caller,
-                        step.command,
-                        transaction.arguments.get(step.request),
-                    );
+                    let args = transaction.arguments.get(step.request);
+                    monitors::show(caller, step.command, args);
                 }
             }
             return Ok(self.run_node_steps(caller, cache, target, transaction, queued.steps));
@@ -207,7 +203,7 @@ pub(super) fn discard(session: &mut Session) -> Outcome {
 /// Adds a request to the client's transaction, and confirms that.
 pub(super) fn queue(
     caller: &mut Caller,
-    command: CommandRef,
+    mut command: CommandRef,
     args: Args<'_>,
     out: &mut Vec<u8>,
 ) -> Outcome {
@@ -215,41 +211,33 @@ pub(super) fn queue(
         return Err(caller.deny(denied, command, args));
     }
     if command.has(Flag::NoMulti) || matches!(command.handler, Handler::Container) {
-        return Err(CommandError::text(
-            "ERR Command not allowed inside a transaction",
-        ));
+        return Err(NOT_ALLOWED);
     }
     if command.may_grow() && lacks_memory(caller) {
-        let group = caller.worker.node.core.group();
-        return Err(group
-            .map_or(Shortage::Memory, |it| it.shortage())
-            .error()
-            .clone());
+        let group = caller.node.core.group();
+        let shortage = group.map_or(Shortage::Memory, |it| it.shortage());
+        return Err(shortage.error().clone());
     }
     let mut wrapped = RequestBuf::default();
-    let (command, args) = match scripts::needs_rights(caller, command) {
-        true => (
-            scripts::add_rights(caller, args, &mut wrapped).0,
-            wrapped.get(0),
-        ),
-        false => (command, args),
+    if scripts::needs_rights(caller, command) {
+        command = scripts::add_rights(caller, args, &mut wrapped).0;
+    }
+    let args = if wrapped.is_empty() {
+        args
+    } else {
+        wrapped.get(0)
     };
     let (session, start) = (&mut caller.session, out.len());
     let queued = session.queued.as_mut().expect("a transaction has begun");
     let fits = queued.push(command, args, MAX_QUEUED_BYTES);
     // Lists of clients show these.
-    session
-        .client
+    let (client, bytes) = (&session.client, queued.arguments.bytes_len());
+    client
         .queued
         .store(queued.steps.len() as u32, Ordering::Relaxed);
-    session
-        .client
-        .queued_bytes
-        .store(queued.arguments.bytes_len() as u64, Ordering::Relaxed);
+    client.queued_bytes.store(bytes as u64, Ordering::Relaxed);
     if !fits {
-        return Err(CommandError::text(
-            "ERR the transaction is too large for the log",
-        ));
+        return Err(TOO_LARGE);
     }
     Encoder::new(out, session.protocol).simple("QUEUED");
     session.end_reply(out, start);
@@ -274,7 +262,7 @@ pub(super) fn gather(
 /// Whether the keyspace exceeds its limit and nothing can be evicted. A command is refused as
 /// soon as it is queued; whether the transaction runs is decided again at EXEC.
 pub(crate) fn lacks_memory(caller: &Caller) -> bool {
-    let Some(group) = caller.worker.node.core.group() else {
+    let Some(group) = caller.node.core.group() else {
         return false;
     };
     // The leader's settings count.
@@ -292,7 +280,7 @@ fn target_of_transaction(
     transaction: &Transaction,
     steps: &[QueuedStep],
 ) -> Result<Option<Target>, CommandError> {
-    let node = &caller.worker.node;
+    let node = &caller.node;
     let Some(routes) = node.core.routes() else {
         return Ok(Some(ROOT_GROUP.into()));
     };
@@ -309,7 +297,7 @@ fn target_of_transaction(
         .clone()
         .find(|it| it.0.fan_out == FanOut::Everywhere)
         && !routes.view().is_undivided()
-        && (node.core.lasting_level().lacks(Feature::TRANSACTION_CALLS)
+        && (!node.core.has(Feature::TRANSACTION_CALLS)
             || matches!(route, Ok(Route::To(Target::Open(_)))))
     {
         return Err(keyless_in_transaction(&command));
@@ -334,8 +322,7 @@ fn target_of_transaction(
             Ok(Some(group.into()))
         }
         Route::Several => {
-            let named = commands
-                .flat_map(|(command, args)| command.keys.indexes(args).map(move |at| args.arg(at)));
+            let named = commands.flat_map(|(command, args)| keys_named(&command, args));
             let keys = named.chain(transaction.watched.iter().map(|it| &*it.key));
             match caller.session.is_atomic && can_span(&caller.worker, keys) {
                 true => Ok(None),
@@ -356,7 +343,7 @@ fn may_be_unchanged(caller: &Caller, target: Target, watched: &[Watched]) -> boo
     {
         return false;
     }
-    let group_replica = caller.worker.node.core.group_replicas.get(target);
+    let group_replica = caller.node.core.group_replicas.get(target);
     // Another group decides when the transaction runs.
     let group_replica = group_replica.filter(|group_replica| group_replica.standing().serves());
     let Some(group_replica) = group_replica else {

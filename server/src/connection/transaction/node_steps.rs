@@ -57,19 +57,19 @@ impl ExecProgress {
             let mut reply = Vec::new();
             match node_command::run(caller, command, args, &mut reply) {
                 Flow::Continue => {}
-                Flow::Close => caller.session.client.closing.store(true, Ordering::Release),
+                Flow::Close => caller.client.closing.store(true, Ordering::Release),
                 Flow::Pending(Pending::Blocking(work)) => {
                     self.blocked_on = Some(work);
                     break;
                 }
                 Flow::Propose(..) | Flow::Pending(_) => {
-                    let text = "ERR Command not allowed inside a transaction";
-                    Encoder::new(&mut reply, caller.session.protocol).error(text);
+                    let text = super::NOT_ALLOWED.to_string();
+                    Encoder::new(&mut reply, caller.session.protocol).error(&text);
                 }
             }
             // Messages must not overtake a transaction that subscribes or publishes.
-            if caller.session.client.has(ClientFlag::Pubsub) {
-                caller.session.client.push_queue.hold_all();
+            if caller.client.has(ClientFlag::Pubsub) {
+                caller.client.push_queue.hold_all();
             }
             self.add_reply(reply);
         }
@@ -105,7 +105,7 @@ impl Transactions {
             queued,
             blocked_on: None,
             caching_client: caller.session.caching_client(),
-            room: Reservation::new(caller.session.client.memory.clone()),
+            room: Reservation::new(caller.client.memory.clone()),
             answered_bytes: 0,
         };
         exec.advance(caller, cache);
@@ -131,7 +131,7 @@ impl Transactions {
             exec.add_reply(reply);
             exec.advance(caller, cache);
         }
-        check_evicted(&caller.session.client)?;
+        check_evicted(&caller.client)?;
         exec.room.release();
         let item = (exec.target, Item::Transaction(exec.transaction));
         super::gather(caller, request, item, exec.caching_client);

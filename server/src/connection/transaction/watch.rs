@@ -4,10 +4,10 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::routing::fan_out::{Part, divide};
-use bailiwick_cluster::routing::internal_request::Reply;
-use bailiwick_cluster::routing::{Route, internal_request};
-use bailiwick_frame::{Args, ErrorCode, Protocol, RequestBuf};
+use bailiwick_cluster::routing::internal_request::{self, Reply};
+use bailiwick_frame::{Args, ErrorCode, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::WatchState;
@@ -16,11 +16,11 @@ use bailiwick_state_machine::state::Watched;
 
 use crate::clients::ClientFlag;
 use crate::connection::caller::Caller;
-use crate::connection::measure::timing::note_asked;
 use crate::connection::routing::across::can_span;
-use crate::connection::routing::ask::{ask_on, prepared};
+use crate::connection::routing::ask::{ask_on, internal};
 use crate::connection::routing::join::all;
 use crate::connection::routing::reroute::deadline;
+use crate::connection::routing::target_of_key;
 
 const KEYS_MOVE: CommandError =
     CommandError::text("TRYAGAIN The keys keep moving between groups, and are not watched");
@@ -34,7 +34,7 @@ pub(crate) fn try_here(caller: &mut Caller, args: Args<'_>) -> Result<bool, Comm
     if caller.session.queued.is_some() {
         return Err(CommandError::text("ERR WATCH inside MULTI is not allowed"));
     }
-    let core = &caller.worker.node.core;
+    let core = &caller.node.core;
     let keys = args.from(1);
     let route = core.routes().map(|routes| routes.of_keys(keys.iter()));
     let route = route.unwrap_or(Route::To(ROOT_GROUP.into()));
@@ -66,11 +66,11 @@ pub(crate) fn try_here(caller: &mut Caller, args: Args<'_>) -> Result<bool, Comm
         return Ok(false);
     };
     // A locked key may have a write that was acknowledged before this request.
+    let authority = &state.authority;
     if keys.iter().any(|key| {
-        state
-            .authority
+        authority
             .not_served(key)
-            .or_else(|| state.authority.homeless(key))
+            .or_else(|| authority.homeless(key))
             .is_some()
     }) {
         return Ok(false);
@@ -109,11 +109,9 @@ pub(crate) async fn ask_groups(
     let (started, deadline) = (Instant::now(), deadline(&caller.worker));
 
     let outcome = loop {
-        let routes = caller.worker.node.core.routes();
-        let target_of =
-            |at| (routes.as_ref()).map_or(ROOT_GROUP.into(), |it| it.target_of(args.arg(at)));
-        let parts = divide(1..args.len(), target_of);
-        drop(routes);
+        let parts = divide(1..args.len(), |at| {
+            target_of_key(&caller.node, args.arg(at))
+        });
         if parts.len() > 1 && !may_watch_across(caller, args.from(1)) {
             break Err(CommandError::CROSSSLOT);
         }
@@ -122,7 +120,7 @@ pub(crate) async fn ask_groups(
             break outcome;
         }
     };
-    note_asked(caller, command, args, started, &[]);
+    caller.note_asked((command, args), started, &[]);
     let outcome = outcome.map(|states| note_watched(caller, states.concat()));
     caller.reply_of(command, outcome.map(|()| b"+OK\r\n".to_vec()))
 }
@@ -134,14 +132,8 @@ async fn ask_states<'a>(
 ) -> Result<Vec<KeyState<'a>>, CommandError> {
     let (worker, keys) = (&caller.worker, part.keys.iter().map(|at| args.arg(*at)));
     let words = RequestBuf::of(std::iter::once(&b"_WATCH"[..]).chain(keys.clone()));
-    let (ticket, mut asking, _) = prepared(
-        worker,
-        words.get(0),
-        caller.session.database,
-        Protocol::Resp2,
-    );
-    asking.request.target = part.target;
-    let answered = ask_on(worker, (ticket, asking)).await;
+    let asking = internal(worker, part.target, &words, caller.session.database);
+    let answered = ask_on(worker, asking).await;
     let states = watch_states(&answered.outcome.replies, part.keys.len())?;
     Ok((keys
         .zip(states)

@@ -100,7 +100,7 @@ pub(crate) fn turn_away(caller: &mut Caller, proposal: &mut Proposal) -> bool {
 
 /// Warns the operator, who may not know that a browser on the machine does this.
 pub(crate) fn note_foreign(caller: &Caller, protocol: Foreign) {
-    let client = &caller.session.client.address;
+    let client = &caller.client.address;
     if protocol == Foreign::Tls {
         tracing::warn!(
             client,

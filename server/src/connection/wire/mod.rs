@@ -95,7 +95,7 @@ impl Wire {
 
     /// Whether the bytes are sent as they are.
     #[inline]
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn is_unencrypted(&self) -> bool {
         self.socket
             .as_ref()
             .is_some_and(|it| !matches!(it.stream, Stream::Tls(_)))

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use bailiwick_frame::{Args, Limits, Parser, Requests};
 use bailiwick_group::attention::Condition;
-use bailiwick_runtime::blocking;
-use bailiwick_runtime::blocking::NoThread;
+use bailiwick_runtime::blocking::{self, NoThread};
 use bailiwick_services::backup::Snapshot;
 use bailiwick_state_machine::commands::CommandError;
 use tokio::sync::mpsc;
@@ -53,10 +52,7 @@ impl Wire {
             && let Some(reader) = node.replicas.resume(args.arg(1), next, progress.clone())
         {
             let link = ReplicaLink::new(self, Some(&reader));
-            return link
-                .run("+CONTINUE\r\n", None, false)
-                .await
-                .and(Err(End::Closed));
+            return link.run("+CONTINUE\r\n", None, false).await;
         }
         let (settings, takes_mark) = (node.settings.load_full(), options.takes_mark);
         let attach = move || (node.replicas).attach((&node.core, &settings), &options, &progress);
@@ -87,7 +83,6 @@ impl Wire {
         ReplicaLink::new(self, reader.as_ref())
             .run(&reply, Some(start), takes_mark)
             .await
-            .and(Err(End::Closed))
     }
 }
 
@@ -110,12 +105,13 @@ impl<'a> ReplicaLink<'a> {
         }
     }
 
+    /// Serves the replica until the connection ends; it is refused no more.
     async fn run(
         mut self,
         reply: &str,
         start: Option<SyncStart>,
         takes_mark: bool,
-    ) -> Result<(), End> {
+    ) -> Result<CommandError, End> {
         let client = &self.wire.client;
         client.set(ClientFlag::Blocked, false);
         client.set(ClientFlag::Replica, true);
@@ -140,7 +136,7 @@ impl<'a> ReplicaLink<'a> {
         };
         tokio::select! {
             () = dismissed => Err(End::Closed),
-            ended = serve => ended,
+            ended = serve => ended.and(Err(End::Closed)),
         }
     }
 

@@ -25,6 +25,14 @@ pub(super) const EXCEPTIONS: &[Exception] = &[
     ("server/services/src/follow/plan.rs", READS_MASTER),
     ("server/services/src/follow/stale_keys.rs", READS_MASTER),
     (
+        "server/src/connection/migrate/target.rs",
+        "It reads another server's replies to requests that it has just composed.",
+    ),
+    (
+        "server/src/connection/routing/open_listing.rs",
+        "It translates a request that this node has composed for groups, for an open prefix.",
+    ),
+    (
         "server/src/sentinel_port/session.rs",
         "A Sentinel has commands of its own, which are in no table.",
     ),

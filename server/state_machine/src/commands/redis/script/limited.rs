@@ -2,22 +2,23 @@
 //!
 //! The commands of a script are known only when it runs, which it does on every replica. So the
 //! client's node prepends the user's rules to the request, and each command is checked against
-//! them.
+//! them. `_AS_RO` does the same for a script that only reads, and so needs no entry.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_ids::Level;
 
 use super::ScriptInput;
 use super::context::ScriptContext;
 use crate::acl::{self, Rules};
-use crate::commands::flags::{INTERNAL, UNSYNCED, WRITE};
+use crate::commands::flags::{INTERNAL, LEVEL_9, READONLY, UNSYNCED, WRITE};
 use crate::commands::table::levels::names_new_command;
 use crate::commands::{
-    Change, Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, Pages,
-    Returns, WriteCaller, WriteContext, lookup_logged,
+    Change, Command, CommandError, CommandRef, DEFAULT, Family, Group, Handler, Keys, Outcome,
+    Pages, ReadContext, Returns, WriteCaller, WriteContext, lookup_logged,
 };
 
 /// Index of the first argument of the wrapped request.
@@ -27,17 +28,30 @@ const MAX_KEPT: usize = 64;
 
 const MALFORMED: CommandError = CommandError::text("ERR malformed internal command");
 
-pub(crate) static COMMANDS: &[Command] = &[Command {
-    name: "_as",
+const AS: Family = Family {
     arity: -(REQUEST_AT as i16 + 1),
-    flags: WRITE | INTERNAL | UNSYNCED,
     keys: Keys::Inner { at: REQUEST_AT },
     group: Group::Scripting,
-    since: "0.1.0",
-    summary: "Runs a script of a user that may not do everything.",
     syntax: "name rules command [arg ...]",
-    ..DEFAULT.write(Change::Any, Returns::Script, Pages::Inner, run_as)
-}];
+    ..DEFAULT
+};
+
+pub(crate) static COMMANDS: &[Command] = &[
+    Command {
+        name: "_as",
+        flags: WRITE | INTERNAL | UNSYNCED,
+        since: "0.1.0",
+        summary: "Runs a script of a user that may not do everything.",
+        ..AS.write(Change::Any, Returns::Script, Pages::Inner, run_as)
+    },
+    Command {
+        name: "_as_ro",
+        flags: READONLY | INTERNAL | LEVEL_9,
+        since: "0.4.0",
+        summary: "Runs a script that only reads, of a user that may not do everything.",
+        ..AS.read(Returns::Script, Pages::Inner, read_as)
+    },
+];
 
 /// The permissions of a restricted user.
 pub struct Limits {
@@ -69,17 +83,28 @@ thread_local! {
 }
 
 fn run_as(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    // Members of a lower level cannot parse rules about commands that they do not know.
-    if names_new_command(args.arg(2), ctx.level) {
-        return Err(MALFORMED);
-    }
-    let limits = limits_of(args.arg(1), args.arg(2))?;
+    let limits = limits_of(args.arg(1), args.arg(2), ctx.level)?;
     let script = ScriptInput {
         limits: Some(&limits),
         ..*ctx.script
     };
     let (counters, request) = (ctx.counters, args.from(REQUEST_AT.into()));
     (counters.calls).unless_repeated(|| run_wrapped(ctx, &script, request, out))
+}
+
+fn read_as(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (limits, request) = (
+        limits_of(args.arg(1), args.arg(2), ctx.level)?,
+        args.from(REQUEST_AT.into()),
+    );
+    let Handler::Read(handler) = lookup_logged(request)?.handler else {
+        return Err(MALFORMED);
+    };
+    let script = &ScriptInput {
+        limits: Some(&limits),
+        ..*ctx.script
+    };
+    (ctx.counters.calls).unless_repeated(|| handler(&ReadContext { script, ..*ctx }, request, out))
 }
 
 /// Runs the request inside `_AS` or `_GIVEN`, with other inputs for its script.
@@ -98,7 +123,11 @@ pub(super) fn run_wrapped(
     })
 }
 
-fn limits_of(name: &[u8], rules: &[u8]) -> Result<Arc<Limits>, CommandError> {
+fn limits_of(name: &[u8], rules: &[u8], level: Level) -> Result<Arc<Limits>, CommandError> {
+    // Members of a lower level cannot parse rules about commands that they do not know.
+    if names_new_command(rules, level) {
+        return Err(MALFORMED);
+    }
     let key = [name, b" ", rules].concat();
     KEPT.with_borrow_mut(|kept| {
         if let Some(held) = kept.get(&key) {
