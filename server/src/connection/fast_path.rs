@@ -62,6 +62,8 @@ fn read(
     let (reached, last) = pass.reads.run_fast(
         (caller.session.database, request, pass.next),
         &mut Encoder::limited(&mut outcome.replies, caller.session.protocol, &quota),
+        // A call would cost a pipelined GET 8 %.
+        #[inline(always)]
         |group, args| simple_command(caller, routes, group.into(), args),
         |command, error, out| caller.note_failure(command, error, out),
         |command, args, reply_bytes| count(routes, command, args, reply_bytes),

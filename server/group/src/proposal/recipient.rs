@@ -59,7 +59,7 @@ impl ProposalRequest {
     }
 
     /// The arguments that the log gets for the request at this index.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn logged_args(&self, request: usize) -> Args<'_> {
         match self.is_withdrawn() {
             true => BLANK.get(0),

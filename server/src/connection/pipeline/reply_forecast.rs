@@ -20,8 +20,6 @@ const PROPOSAL_BYTES: usize = 16 << 20;
 const UNKNOWN_REPLIES: usize = 16;
 /// Number of scripts and reads in a proposal that are trusted to be as short as the last ones.
 const TRUSTED_REQUESTS: usize = 64;
-/// Number of words, such as `SET key value`, before an option that makes a write return data.
-const WORDS_BEFORE_OPTIONS: usize = 3;
 
 /// What is expected of the first items of a proposal, or of a single request.
 #[derive(Clone, Copy, Default)]
@@ -57,21 +55,12 @@ impl ReplyRoom {
     pub(crate) fn forecast(&self, caller: &Caller, request: &ProposalRequest) -> Option<Forecast> {
         let last_write = request.items.iter().rposition(Item::is_write)?;
         let items = &request.items[..=last_write];
-        // Pipelines repeat their commands, and only options can make the verdict differ.
-        let mut last_short = usize::MAX;
         let is_short = |item: &Item| match item {
             Item::Command {
                 request: at,
                 command,
                 ..
-            } => {
-                let args = request.args(*at);
-                if args.len() <= WORDS_BEFORE_OPTIONS && command.id() == last_short {
-                    return true;
-                }
-                last_short = command.id();
-                command.is_write() && !returns_data(command, args)
-            }
+            } => command.is_write() && !returns_data(command, request.args(*at)),
             Item::Transaction(_) => false,
             Item::Expire(_) => true,
         };
