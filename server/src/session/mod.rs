@@ -18,6 +18,7 @@ use crate::clients::{Client, ClientFlag};
 use crate::notifications::Mode;
 use crate::pubsub::{Publication, Subscriptions, UnconfirmedSubscriptions};
 use crate::replicas::ReplicaOptions;
+use bailiwick_state_machine::commands::is_client_command;
 use login::ClientLogin;
 use marks::Marks;
 
@@ -225,9 +226,7 @@ impl Session {
     pub fn end_caching(&mut self, command: impl Into<Option<CommandRef>>) {
         if let Some(mode) = &mut self.tracking
             && self.queued.is_none()
-            && command
-                .into()
-                .is_none_or(|it| ![it.parent, it.name].contains(&"client"))
+            && command.into().is_none_or(|it| !is_client_command(&it))
         {
             mode.caching = false;
         }

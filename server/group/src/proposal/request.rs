@@ -10,6 +10,9 @@ use bailiwick_state_machine::state::{FreshExpiry, PipelineHead};
 
 use super::{Item, Recipient, Target};
 use crate::trace::SpanContext;
+use bailiwick_state_machine::commands::TransactionStep::{
+    self, Decide, Forget, Prepare, Release, Reserve,
+};
 
 /// Requests of one connection, in pipeline order.
 pub struct ProposalRequest {
@@ -74,6 +77,11 @@ pub struct Substitutes {
 }
 
 impl Substitutes {
+    #[cold]
+    fn args(&self, request: usize) -> Option<Args<'_>> {
+        self.position(request).map(|at| self.requests.get(at))
+    }
+
     /// The command of the request at this index, if that has a substitute.
     #[must_use]
     pub fn replaced_command(&self, request: usize) -> Option<CommandRef> {
@@ -126,12 +134,10 @@ impl ProposalRequest {
 
     /// The arguments of the request at this index, or of its substitute.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn args(&self, request: usize) -> Args<'_> {
-        if let Some(substitutes) = &self.substitutes
-            && let Some(at) = substitutes.position(request)
-        {
-            return substitutes.requests.get(at);
+        if let Some(args) = self.substitutes.as_ref().and_then(|it| it.args(request)) {
+            return args;
         }
         self.requests.args(request, &self.buffer)
     }
@@ -301,17 +307,12 @@ impl ProposalRequest {
     /// Whether it is a step of a transaction across groups whose loss, together with all that the
     /// node has logged since, changes the outcome of no acknowledged request.
     pub(crate) fn is_deferrable(&self) -> bool {
-        matches!(
-            self.internal_command(),
-            Some("_prepare" | "_prepareremoval" | "_release" | "_forget" | "_reserve" | "_hold")
-        )
+        matches!(self.step(), Some(Prepare | Reserve | Release | Forget))
     }
 
     /// Whether it is a step of a transaction across groups whose delay keeps keys locked.
     pub(crate) fn is_urgent(&self) -> bool {
-        self.internal_command().is_some_and(|name| {
-            name.starts_with("_prepare") || name.starts_with("_decide") || name == "_release"
-        })
+        matches!(self.step(), Some(Prepare | Decide | Release))
     }
 
     /// Whether it removes a blocked client, whom later pushes must not serve.
@@ -319,10 +320,10 @@ impl ProposalRequest {
         matches!(&self.items[..], [Item::Command { command, .. }] if command.has(Flag::EndsWait))
     }
 
-    /// The name of its only item, if that is an internal command.
-    fn internal_command(&self) -> Option<&str> {
+    /// The part that its only item plays in a transaction across groups, if that is a write.
+    fn step(&self) -> Option<TransactionStep> {
         match &self.items[..] {
-            [Item::Command { command, .. }] if command.has(Flag::Internal) => Some(command.name),
+            [Item::Command { command, .. }] if command.is_write() => TransactionStep::of(command),
             _ => None,
         }
     }

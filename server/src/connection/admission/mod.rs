@@ -150,10 +150,7 @@ fn paused_until_ms(caller: &Caller, command: &CommandRef, args: Args<'_>) -> Opt
 
     // As in Redis, messages count as writes: a pause holds up everything that other nodes would
     // receive.
-    let publishes = matches!(
-        command.handler,
-        Handler::Node(NodeCommand::Publish | NodeCommand::Spublish)
-    );
+    let publishes = command.has(Flag::Publishes);
     let has_queued_write = |queued: &Queued| {
         let mut steps = queued.steps.iter();
         steps.any(|step| may_write(caller, step.command, queued.arguments.get(step.request)))

@@ -12,6 +12,7 @@ use bailiwick_state_machine::commands::{
 };
 
 use super::fan_out::FanOutRequest;
+use bailiwick_state_machine::commands::is_stage_id;
 
 const IS_OPEN: CommandError =
     CommandError::text("ERR the keys of an open prefix cannot be staged. Nothing was done");
@@ -36,9 +37,9 @@ impl FanOutRequest {
             )));
         }
         let prefix = StageRequest::parse(command.name, args)?.prefix;
-        let (number, _) = match command.name {
-            "stageid" => self.ask_staged(prefix, b"ID", u64::max).await?,
-            _ => {
+        let (number, _) = match is_stage_id(&command) {
+            true => self.ask_staged(prefix, b"ID", u64::max).await?,
+            false => {
                 self.ask_staged(prefix, b"COUNT", u64::saturating_add)
                     .await?
             }

@@ -82,6 +82,7 @@ pub(crate) use not_served::{misplaced_key, not_served_of};
 pub(crate) use pages::Pages;
 pub use pages::{answer_read, damage_refusal};
 pub use parse::{int32, is_option};
+pub use redis::client::is_client_command;
 pub use redis::dump::restored_entry;
 pub use redis::flush::check_flush_options;
 pub use redis::hyperloglog::self_test as self_test_sketches;
@@ -97,7 +98,8 @@ pub use redis::script::{
     text_may_ask, trial_of, write_stats as write_function_stats,
 };
 pub use redis::staging::{
-    STAGE_PATCH, STAGE_PATCH_MISFIT, StageRequest, changes_stage, is_stage_commit, is_staged_key,
+    STAGE_PATCH, STAGE_PATCH_MISFIT, StageRequest, changes_stage, is_stage_commit, is_stage_id,
+    is_staged_key,
 };
 pub(crate) use redis::stream::idle::drained_stream;
 pub use redis::stream::idle::recheck_of;

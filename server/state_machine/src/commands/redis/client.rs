@@ -182,3 +182,9 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         ..CLIENT_SUB.node(NodeCommand::ClientUnpause)
     },
 ];
+
+/// Whether this is CLIENT or one of its subcommands.
+#[must_use]
+pub fn is_client_command(command: &Command) -> bool {
+    [command.parent, command.name].contains(&"client")
+}

@@ -7,7 +7,7 @@ use crate::commands::{Command, DEFAULT, Family, Flag, Group, Keys, NodeCommand, 
 
 const PUBSUB: u64 = Flag::Pubsub as u64 | ANYTIME;
 const SUBSCRIBES: u64 = NOSCRIPT | PUBSUB;
-const PUBLISHES: u64 = FAST | PUBSUB;
+const PUBLISHES: u64 = FAST | PUBSUB | Flag::Publishes as u64;
 
 const ROW: Family = Family {
     group: Group::Pubsub,
@@ -79,7 +79,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "publish",
         arity: 3,
-        flags: PUBLISHES | Flag::Publishes as u64,
+        flags: PUBLISHES,
         complexity: "O(N+M) where N is the number of receivers and M the number of patterns",
         summary: "Sends a message to a channel, and counts who receives it on this node.",
         syntax: "channel message",
@@ -88,7 +88,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "spublish",
         arity: 3,
-        flags: PUBLISHES | Flag::Publishes as u64,
+        flags: PUBLISHES,
         keys: Keys::FIRST,
         since: "7.0.0",
         complexity: "O(N) where N is the number of receivers",

@@ -218,6 +218,12 @@ pub(crate) fn apply(ctx: &mut WriteContext<'_>, change: &StageChange) {
     }
 }
 
+/// Whether this is `STAGEID`.
+#[must_use]
+pub fn is_stage_id(command: &Command) -> bool {
+    command.name == "stageid"
+}
+
 /// Whether this is `STAGECOMMIT`.
 #[must_use]
 pub fn is_stage_commit(command: &Command) -> bool {

@@ -22,7 +22,7 @@ const NOBODY_TO_ASK: CommandError = CommandError::text(
 /// Whether a trial run has reached a command that must be logged.
 pub(super) fn belongs_into_log(running: &ScriptContext<'_, '_>, command: CommandRef) -> bool {
     let is_time = matches!(command.handler, Handler::Node(NodeCommand::Time));
-    is_time || running.may_write && (command.is_write() || is_publishing(command))
+    is_time || running.may_write && (command.is_write() || command.has(Flag::Publishes))
 }
 
 /// The question for the client's node, if only it can answer this command.
@@ -60,7 +60,7 @@ pub(super) fn end_by_question(
     command: CommandRef,
     args: Args<'_>,
 ) -> Result<Option<Ended>, CommandError> {
-    let is_refused = is_publishing(command) && !running.may_write;
+    let is_refused = command.has(Flag::Publishes) && !running.may_write;
     if is_refused || running.level.lacks(Feature::SCRIPT_API_7_2) {
         return Ok(None);
     }
@@ -71,7 +71,7 @@ pub(super) fn end_by_question(
         Some(given) if given.reply(&question).is_some() => Ok(None),
         Some(given) if given.may_ask() => Ok(Some(Ended::Asks(question))),
         // Publish even if the number of receivers is unknown.
-        _ if is_publishing(command) => Ok(None),
+        _ if command.has(Flag::Publishes) => Ok(None),
         _ if is_debug(&command) => Err(NOT_ALLOWED),
         _ => Err(NOBODY_TO_ASK),
     }
@@ -82,20 +82,13 @@ pub(super) fn is_debug(command: &Command) -> bool {
     matches!(command.handler, Handler::Node(NodeCommand::Debug))
 }
 
-fn is_publishing(command: CommandRef) -> bool {
-    matches!(
-        command.handler,
-        Handler::Node(NodeCommand::Publish | NodeCommand::Spublish)
-    )
-}
-
 /// The answer of the client's node to this command.
 pub(super) fn answer_to(
     running: &ScriptContext<'_, '_>,
     command: CommandRef,
     args: Args<'_>,
 ) -> Option<Vec<u8>> {
-    if is_publishing(command) || running.input.answers.is_none() {
+    if command.has(Flag::Publishes) || running.input.answers.is_none() {
         return None;
     }
     let question = question_of(running, command, args)?;

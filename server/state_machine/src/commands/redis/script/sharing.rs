@@ -88,11 +88,8 @@ impl Command {
     #[must_use]
     pub fn script_name<'a>(&self, args: Args<'a>) -> Option<&'a [u8]> {
         // The rights of a limited user come first: `_AS user rules`.
-        let args = args.from(if matches!(self.name, "_as" | "_as_ro") {
-            3
-        } else {
-            0
-        });
+        let has_rights = matches!(self.name, "_as" | "_as_ro");
+        let args = args.from(if has_rights { 3 } else { 0 });
         let is_called = args.get(0)?.get(..7)?.eq_ignore_ascii_case(b"evalsha");
         args.get(1).filter(|_| is_called)
     }
