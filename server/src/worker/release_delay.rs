@@ -11,7 +11,7 @@ use tokio::task::{spawn_local, yield_now};
 use tokio::time::timeout;
 
 use super::Worker;
-use bailiwick_state_machine::commands::TransactionStep::{self, Forget, Release};
+use bailiwick_state_machine::commands::CrossGroupStep::{self, Forget, Release};
 
 /// Time for which releases wait for a client that has just been answered.
 const CLIENT_TURNAROUND: Duration = Duration::from_millis(1);
@@ -28,7 +28,7 @@ impl ReleaseDelay {
     pub(crate) fn begin(worker: &Rc<Worker>) -> Option<Self> {
         let may_wait = worker.pending.borrow().iter().all(|it| {
             matches!(&it.request.items[..], [Item::Command { command, .. }]
-                if matches!(TransactionStep::of(command), Some(Release | Forget)))
+                if matches!(CrossGroupStep::of(command), Some(Release | Forget)))
         });
         may_wait.then(|| {
             let (sender, ended) = oneshot::channel();

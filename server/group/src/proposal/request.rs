@@ -10,7 +10,7 @@ use bailiwick_state_machine::state::{FreshExpiry, PipelineHead};
 
 use super::{Item, Recipient, Target};
 use crate::trace::SpanContext;
-use bailiwick_state_machine::commands::TransactionStep::{
+use bailiwick_state_machine::commands::CrossGroupStep::{
     self, Decide, Forget, Prepare, Release, Reserve,
 };
 
@@ -321,9 +321,9 @@ impl ProposalRequest {
     }
 
     /// The part that its only item plays in a transaction across groups, if that is a write.
-    fn step(&self) -> Option<TransactionStep> {
+    fn step(&self) -> Option<CrossGroupStep> {
         match &self.items[..] {
-            [Item::Command { command, .. }] if command.is_write() => TransactionStep::of(command),
+            [Item::Command { command, .. }] if command.is_write() => CrossGroupStep::of(command),
             _ => None,
         }
     }

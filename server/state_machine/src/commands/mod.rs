@@ -63,9 +63,9 @@ pub use glob::matches as matches_pattern;
 pub use growth::{MemoryBudget, may_claim};
 pub use internal::block::{Blocked, Unblocked, run_waiting, timeout_of, wants_only_new};
 pub use internal::cross_group::{
-    GroupView, JointResult, JointStep, JointSteps, LocalGroups, PartCommand, Prediction, Progress,
-    Rehearsal, RehearsalSetup, ShardCalls, TransactionStep, WaitingShard, finds_keys, is_listing,
-    listed_head, needs_whole_groups, reaches_any, reply_extent,
+    CrossGroupStep, GroupView, JointResult, JointStep, JointSteps, LocalGroups, PartCommand,
+    Prediction, Progress, Rehearsal, RehearsalSetup, ShardCalls, WaitingShard, finds_keys,
+    is_listing, listed_head, needs_whole_groups, reaches_any, reply_extent,
 };
 pub(crate) use internal::cross_group::{
     carries_batch, finds_keys_to_read, needs_level_8, overwritten_keys, visit_batch_steps,

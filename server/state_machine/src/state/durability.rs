@@ -15,7 +15,7 @@ use memchr::memmem::Finder;
 
 use super::{ItemReader, is_seal, proposals_of};
 use crate::commands::{self, Command, CommandRef, Flag};
-use crate::commands::{Group, TransactionStep};
+use crate::commands::{CrossGroupStep, Group};
 
 /// Average size of items from which decoding an entry is faster than searching its bytes.
 const LARGE_ITEM_BYTES: usize = 1024;
@@ -84,10 +84,10 @@ impl Durability {
     }
 
     fn of_command(command: &Command) -> Self {
-        let is_broken = match TransactionStep::of(command) {
-            Some(TransactionStep::Prepare) => injected_bug::is_on(InjectedBug::PrepareNotSynced),
-            Some(TransactionStep::Decide) => injected_bug::is_on(InjectedBug::DecisionNotSynced),
-            Some(TransactionStep::Release) => injected_bug::is_on(InjectedBug::ReleaseNotSynced),
+        let is_broken = match CrossGroupStep::of(command) {
+            Some(CrossGroupStep::Prepare) => injected_bug::is_on(InjectedBug::PrepareNotSynced),
+            Some(CrossGroupStep::Decide) => injected_bug::is_on(InjectedBug::DecisionNotSynced),
+            Some(CrossGroupStep::Release) => injected_bug::is_on(InjectedBug::ReleaseNotSynced),
             _ => false,
         } || (command.group == Group::Transactions || command.runs_script())
             && injected_bug::is_on(InjectedBug::TransactionsNotSynced);

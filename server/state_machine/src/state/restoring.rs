@@ -7,8 +7,8 @@ use bailiwick_ids::{Level, LogIndex};
 use bailiwick_keyspace::{Entry, Keyspace, Stamp};
 
 use super::{EntryHead, ItemReader, Origins, State, execute_single};
+use crate::commands::{CrossGroupStep, lookup_logged};
 use crate::commands::{Outcome, ScriptInput};
-use crate::commands::{TransactionStep, lookup_logged};
 use crate::waiters::Waiters;
 
 impl State {
@@ -95,7 +95,7 @@ pub fn commits_in(entry: &[u8]) -> Option<Vec<TransactionId>> {
             for args in item.calls().map(|call| reader.args(call)) {
                 if args.len() == 3
                     && lookup_logged(args)
-                        .is_ok_and(|it| TransactionStep::of(&it) == Some(TransactionStep::Release))
+                        .is_ok_and(|it| CrossGroupStep::of(&it) == Some(CrossGroupStep::Release))
                     && matches!(Verdict::decode(args.arg(2)), Some((Verdict::Commit(_), _)))
                 {
                     ids.extend(TransactionId::parse(args.arg(1)));

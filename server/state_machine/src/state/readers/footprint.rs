@@ -10,7 +10,7 @@ use bailiwick_authority::transactions::TransactionPart;
 use bailiwick_frame::Args;
 use bailiwick_keyspace::slot_range::prefix_of;
 
-use crate::commands::{self, Command, Flag, Keys, TransactionStep};
+use crate::commands::{self, Command, CrossGroupStep, Flag, Keys};
 use crate::state::ItemReader;
 
 /// What a proposal may change.
@@ -70,7 +70,7 @@ impl<'a> FootprintBuilder<'a> {
     fn add(&mut self, command: &Command, args: Args<'_>) {
         let is_whole =
             || TransactionPart::decode(args.arg(1)).is_none_or(|it| it.whole_group.is_some());
-        let step = TransactionStep::of(command);
+        let step = CrossGroupStep::of(command);
         match command.keys {
             _ if !command.is_write() || command.has(Flag::KeepsKeys) => {}
             Keys::Inner { at } => {
@@ -83,10 +83,8 @@ impl<'a> FootprintBuilder<'a> {
                 Some(prefixes) => prefixes.iter().for_each(|it| self.add_move(prefix_of(it))),
                 None => self.add_all_keys(),
             },
-            _ if matches!(
-                step,
-                Some(TransactionStep::Prepare | TransactionStep::Decide)
-            ) && is_whole() =>
+            _ if matches!(step, Some(CrossGroupStep::Prepare | CrossGroupStep::Decide))
+                && is_whole() =>
             {
                 self.add_all_keys()
             }

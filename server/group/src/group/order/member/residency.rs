@@ -18,7 +18,7 @@ use bailiwick_state_machine::state::Watched;
 use super::Member;
 use crate::group::{NodeRegions, Outsider, Shared};
 use crate::proposal::{Item, Proposal};
-use bailiwick_state_machine::commands::{TransactionStep, arriving_prefixes, follows_master};
+use bailiwick_state_machine::commands::{CrossGroupStep, arriving_prefixes, follows_master};
 
 /// Decides which requests the rules keep out of a group's log.
 pub(super) struct LogGuard<'a> {
@@ -83,7 +83,7 @@ impl<'a> LogGuard<'a> {
             )));
         }
         // What is on these disks already may be read and removed. A decider also borrows.
-        let borrows = TransactionStep::of(command) == Some(TransactionStep::Decide);
+        let borrows = CrossGroupStep::of(command) == Some(CrossGroupStep::Decide);
         let adds = command.is_write() && (!command.only_removes() || borrows);
         (command.keys.indexes(args)).find_map(|at| self.judge_key(args.arg(at), adds))
     }

@@ -10,7 +10,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Keyspace, LOOK_AHEAD, ObjectRef, ValueRef};
 
-use super::TransactionStep;
+use super::CrossGroupStep;
 use super::pages::has_steps;
 use super::part::ParsedPart;
 use super::scratch::write_step;
@@ -30,7 +30,7 @@ pub(crate) fn visit_batch_steps(
     args: Args<'_>,
     visit: &mut dyn FnMut(usize, &Command, Args<'_>),
 ) -> bool {
-    if TransactionStep::of(command) == Some(TransactionStep::Decide)
+    if CrossGroupStep::of(command) == Some(CrossGroupStep::Decide)
         && let Ok(part) = ParsedPart::parse(args, keyspace, Level::CURRENT)
         && part.is_self_contained_batch()
     {

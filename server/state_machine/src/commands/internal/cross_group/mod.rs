@@ -210,7 +210,7 @@ impl PartCommand {
 
 /// The part that an internal command plays in a transaction across groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransactionStep {
+pub enum CrossGroupStep {
     Peek,
     Prepare,
     Decide,
@@ -220,7 +220,7 @@ pub enum TransactionStep {
     Forget,
 }
 
-impl TransactionStep {
+impl CrossGroupStep {
     /// `None` for other commands.
     #[must_use]
     pub fn of(command: &Command) -> Option<Self> {
@@ -239,9 +239,9 @@ impl TransactionStep {
 
 /// Whether a command runs although its keys are locked, in order to reserve them or to rehearse.
 pub(crate) fn handles_locks(command: &Command) -> bool {
-    use TransactionStep::{Decide, Prepare, Reserve};
+    use CrossGroupStep::{Decide, Prepare, Reserve};
     matches!(
-        TransactionStep::of(command),
+        CrossGroupStep::of(command),
         Some(Prepare | Decide | Reserve)
     )
 }

@@ -5,7 +5,7 @@ use bailiwick_frame::Args;
 use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Keyspace, PageNeeds, Unreadable};
 
-use super::TransactionStep;
+use super::CrossGroupStep;
 use super::calls::parse_call;
 use super::part::ParsedPart;
 use crate::commands::pages::{Consumed, HELD_BYTES, PageRequest, visit_requests};
@@ -19,8 +19,8 @@ impl Pages {
 
 /// Whether a command runs the steps of a part.
 pub(super) fn has_steps(command: &Command) -> bool {
-    use TransactionStep::{Decide, Peek, Prepare};
-    matches!(TransactionStep::of(command), Some(Prepare | Decide | Peek))
+    use CrossGroupStep::{Decide, Peek, Prepare};
+    matches!(CrossGroupStep::of(command), Some(Prepare | Decide | Peek))
 }
 
 /// Like [`visit_requests`], for such a command.
