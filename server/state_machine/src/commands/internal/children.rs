@@ -12,9 +12,9 @@ use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::authority::{MALFORMED, apply_effect, carry_out, drain_locks, group_at, number};
-use super::placement::PLACING;
+use super::placement::{HANDING, PLACING, RULING};
 use super::spread;
-use crate::commands::flags::{KEEPS_KEYS, LEVEL_8, OWNERSHIP};
+use crate::commands::flags::LEVEL_8;
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{Change, Command, Outcome, ReadContext, WriteContext};
 
@@ -25,15 +25,11 @@ pub(crate) static COMMANDS: &[Command] = &[
     // For the owner of the parent: prefix version delimiter -> OK. An empty delimiter ends the rule.
     Command {
         group: crate::commands::Group::Cluster,
-        ..PLACING
-            .with(KEEPS_KEYS)
-            .step("_each", 4, Change::Removes, each)
+        ..RULING.step("_each", 4, Change::Removes, each)
     },
     // prefix keys -> OK. Gives children to about so many keys from before the rule, or ends a
     // family that has gathered its children.
-    PLACING
-        .with(KEEPS_KEYS)
-        .step("_divide", 3, Change::Any, divide),
+    RULING.step("_divide", 3, Change::Any, divide),
     // child group policies -> its home. The group was chosen by this version of the policies.
     PLACING.step("_claim", 4, Change::Any, claim),
     // child -> its home: `none`, `group`, or `group epoch policies` if it has yet to be adopted.
@@ -51,22 +47,14 @@ pub(crate) static COMMANDS: &[Command] = &[
     // prefix -> the stage of its family, `none`, or an error if it could not have any.
     PLACING.query("_family", 2, family),
     // For the home: child epoch policies -> OK.
-    PLACING
-        .with(OWNERSHIP)
-        .step("_adopt", 4, Change::Any, adopt),
+    HANDING.step("_adopt", 4, Change::Any, adopt),
     // child epoch -> 1 if it is still served. Otherwise the fencing counter as a simple string, or 0
     // below level 8.
-    PLACING
-        .with(OWNERSHIP)
-        .step("_releasechild", 3, Change::Any, release),
+    HANDING.step("_releasechild", 3, Change::Any, release),
     // child epoch -> OK. It was reclaimed, and its keys are dropped.
-    PLACING
-        .with(OWNERSHIP)
-        .step("_yieldchild", 3, Change::Any, yield_child),
+    HANDING.step("_yieldchild", 3, Change::Any, yield_child),
     // head floor -> 1 if there is more to forget, else 0.
-    PLACING
-        .with(KEEPS_KEYS)
-        .step("_floor", 3, Change::Removes, floor),
+    RULING.step("_floor", 3, Change::Removes, floor),
 ];
 
 /// Returns the epoch for the next change of a child.

@@ -7,8 +7,8 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Feature;
 use bytes::Bytes;
 
-use super::placement::PLACING;
-use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_6, LEVEL_7, OWNERSHIP, WRITE};
+use super::placement::HANDING;
+use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_6, LEVEL_7, WRITE};
 use crate::commands::{
     Change, Command, CommandError, DEFAULT, Outcome, Pages, Returns, WriteContext, parse,
 };
@@ -39,13 +39,9 @@ pub(crate) static COMMANDS: &[Command] = &[
         )
     },
     // The same for policies.
-    PLACING
-        .with(OWNERSHIP)
-        .step("_setpolicies", 3, Change::Any, set_policies),
+    HANDING.step("_setpolicies", 3, Change::Any, set_policies),
     // version policies -> OK. Any group takes them, unless it has newer ones.
-    PLACING
-        .with(OWNERSHIP)
-        .step("_copypolicies", 3, Change::Removes, copy_policies),
+    HANDING.step("_copypolicies", 3, Change::Removes, copy_policies),
 ];
 
 fn set_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

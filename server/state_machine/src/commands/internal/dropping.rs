@@ -6,7 +6,10 @@ use bailiwick_keyspace::codec::put_varint;
 
 use super::authority::number;
 use crate::commands::flags::{KEEPS_KEYS, LEVEL_7, OWNERSHIP};
-use crate::commands::{Change, Command, DEFAULT, Outcome, ReadContext, WriteContext};
+use crate::commands::{Change, Command, DEFAULT, Family, Outcome, ReadContext, WriteContext};
+
+/// The steps of dropping a group.
+const DROPPING: Family = DEFAULT.with(LEVEL_7 | KEEPS_KEYS | OWNERSHIP);
 
 pub(crate) static COMMANDS: &[Command] = &[
     // name -> from the root group, as LEB128: the last group that had this name, the stamp of its
@@ -15,13 +18,9 @@ pub(crate) static COMMANDS: &[Command] = &[
     // group... -> a `GroupUse` of one of them, or null. The first is the one to be dropped.
     DEFAULT.with(LEVEL_7).query("_uses", -2, uses),
     // group stamp -> 1 if this is the root group and has dropped that one; otherwise 0.
-    DEFAULT
-        .with(LEVEL_7 | KEEPS_KEYS | OWNERSHIP)
-        .step("_cordon", 3, Change::Any, cordon),
+    DROPPING.step("_cordon", 3, Change::Any, cordon),
     // group stamp last-group -> OK, from the root group.
-    DEFAULT
-        .with(LEVEL_7 | KEEPS_KEYS | OWNERSHIP)
-        .step("_dropgroup", 4, Change::Any, drop_group),
+    DROPPING.step("_dropgroup", 4, Change::Any, drop_group),
 ];
 
 fn group_state(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -6,18 +6,17 @@ use bailiwick_ids::NodeId;
 
 use crate::commands::flags::{KEEPS_KEYS, LEVEL_6, LEVEL_7, OWNERSHIP};
 use crate::commands::{
-    Change, Command, CommandError, DEFAULT, Outcome, ReadContext, WriteContext, parse,
+    Change, Command, CommandError, DEFAULT, Family, Outcome, ReadContext, WriteContext, parse,
 };
+
+/// The steps that change the roster.
+const ROSTER: Family = DEFAULT.with(LEVEL_6 | KEEPS_KEYS | OWNERSHIP);
 
 pub(crate) static COMMANDS: &[Command] = &[
     // key highest-known-number -> the number of the node with this key.
-    DEFAULT
-        .with(LEVEL_6 | KEEPS_KEYS | OWNERSHIP)
-        .step("_nodejoin", 3, Change::Any, join),
+    ROSTER.step("_nodejoin", 3, Change::Any, join),
     // number -> OK, or the number of a group of which the node is a member.
-    DEFAULT
-        .with(LEVEL_6 | KEEPS_KEYS | OWNERSHIP)
-        .step("_nodeforget", 2, Change::Any, forget),
+    ROSTER.step("_nodeforget", 2, Change::Any, forget),
     // number -> 1 if the node is a member of this group, which may be any; otherwise 0.
     DEFAULT.with(LEVEL_7).query("_ismember", 2, is_member),
 ];

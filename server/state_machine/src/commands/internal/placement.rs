@@ -5,12 +5,15 @@ use bailiwick_ids::NodeId;
 use bailiwick_keyspace::SlotRange;
 
 use super::authority::{group_at, number, parse_members};
-use crate::commands::flags::{KEEPS_KEYS, LEVEL_7};
+use crate::commands::flags::{KEEPS_KEYS, LEVEL_7, OWNERSHIP};
 use crate::commands::{Change, Command, DEFAULT, Family, Outcome, WriteContext};
 
 /// The steps by which prefixes, ranges and children are placed.
 pub(super) const PLACING: Family = DEFAULT.with(LEVEL_7);
-const RULING: Family = PLACING.with(KEEPS_KEYS);
+/// Those that change no key.
+pub(super) const RULING: Family = PLACING.with(KEEPS_KEYS);
+/// Those that may change who owns keys.
+pub(super) const HANDING: Family = PLACING.with(OWNERSHIP);
 
 pub(crate) static COMMANDS: &[Command] = &[
     // name rule node:disk... -> the number of the group.

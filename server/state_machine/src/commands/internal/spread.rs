@@ -8,8 +8,8 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Keyspace, SlotRange, Visibility};
 
 use super::authority::{MALFORMED, number};
-use super::placement::PLACING;
-use crate::commands::flags::{KEEPS_KEYS, LEVEL_7};
+use super::placement::{PLACING, RULING};
+use crate::commands::flags::LEVEL_7;
 use crate::commands::{
     Change, Command, CommandError, DEFAULT, EffectRule, Family, Outcome, ReadContext, WriteContext,
 };
@@ -36,9 +36,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     // For the home: prefix stamp -> OK.
     RESHAPING.step("_reshaped", 3, Change::Removes, finish),
     // keys -> OK. Looks at so many keys of the partitions that were split.
-    PLACING
-        .with(KEEPS_KEYS)
-        .step("_sort", 2, Change::Removes, sort),
+    RULING.step("_sort", 2, Change::Removes, sort),
     // prefix -> lines: `sorting`, `reshaping what`, `held range keys bytes`, `delegated range group [to]`.
     DEFAULT.with(LEVEL_7).query("_ranges", 2, ranges),
 ];

@@ -18,10 +18,8 @@ const SUB: Family = Family {
 
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "acl",
-    arity: -2,
     group: Group::Server,
     since: "6.0.0",
-    complexity: "Depends on subcommand.",
     summary: "Looks after users and what they may do.",
     ..DEFAULT.container(SUBCOMMANDS)
 }];

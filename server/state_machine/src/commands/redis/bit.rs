@@ -12,7 +12,7 @@ use crate::commands::flags::{CLAIMS, DENYOOM, FAST, READONLY, REPEATABLE, WRITE}
 use crate::commands::parse::integer;
 use crate::commands::{
     Category, Change, Command, CommandError, DEFAULT, Family, Group, Keys, Outcome, Pages,
-    ReadContext, Returns, StringRef, WriteContext, check_string_len, is_option, key_uses,
+    ReadContext, Returns, StringRef, WriteContext, check_string_len, is_option,
 };
 
 const BAD_OFFSET: CommandError =
@@ -35,7 +35,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.2.0",
         summary: "Sets or clears one bit of a string and replies with what it was.",
         syntax: "key offset value",
-        key_uses: &[key_uses::CHANGE],
         ..ROW.write(Change::Any, Returns::Short, Pages::None, setbit)
     },
     Command {
@@ -45,7 +44,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.2.0",
         summary: "Replies with one bit of a string.",
         syntax: "key offset",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::None, getbit)
     },
     Command {
@@ -56,7 +54,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of bytes looked at.",
         summary: "Counts the bits that are set in a string or a part of it.",
         syntax: "key [start end [BYTE | BIT]]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::None, bitcount)
     },
     Command {
@@ -67,7 +64,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of bytes looked at.",
         summary: "Finds the first bit that is set, or clear, in a string or a part of it.",
         syntax: "key bit [start [end [BYTE | BIT]]]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::None, bitpos)
     },
 ];

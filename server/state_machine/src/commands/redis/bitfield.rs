@@ -46,7 +46,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "6.0.0",
         summary: "Reads integers of any width within a string.",
         syntax: "key [GET encoding offset [GET encoding offset ...]]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::None, bitfield_ro)
     },
 ];

@@ -7,10 +7,8 @@ use crate::commands::{Category, Command, DEFAULT, Family, Group, NodeCommand};
 
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "client",
-    arity: -2,
     group: Group::Connection,
     since: "2.4.0",
-    complexity: "Depends on subcommand.",
     summary: "Looks after connections.",
     ..DEFAULT.container(CLIENT_SUBCOMMANDS)
 }];

@@ -17,19 +17,15 @@ const SINCE_PLANNER: &str = "0.2.0";
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "cluster",
-        arity: -2,
         group: Group::Cluster,
         since: "3.0.0",
-        complexity: "Depends on subcommand.",
         summary: "Reports on the cluster.",
         ..DEFAULT.container(CLUSTER_SUBCOMMANDS)
     },
     Command {
         name: "group",
-        arity: -2,
         group: Group::Cluster,
         since: SINCE,
-        complexity: "Depends on subcommand.",
         summary: "Reports on replicated groups, and changes who takes part in them.",
         ..DEFAULT.container(GROUP_SUBCOMMANDS)
     },
@@ -45,10 +41,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "route",
-        arity: -2,
         group: Group::Cluster,
         since: SINCE,
-        complexity: "Depends on subcommand.",
         summary: "Tells where keys live, and whether clients are sent there.",
         ..DEFAULT.container(ROUTE_SUBCOMMANDS)
     },

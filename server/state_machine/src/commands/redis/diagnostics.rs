@@ -12,37 +12,29 @@ use crate::commands::{
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "memory",
-        arity: -2,
         group: Group::Server,
         since: "4.0.0",
-        complexity: "Depends on subcommand.",
         summary: "Reports on memory.",
         ..DEFAULT.container(MEMORY_SUBCOMMANDS)
     },
     Command {
         name: "slowlog",
-        arity: -2,
         group: Group::Server,
         since: "2.2.12",
-        complexity: "Depends on subcommand.",
         summary: "Looks after the log of slow commands.",
         ..DEFAULT.container(SLOWLOG_SUBCOMMANDS)
     },
     Command {
         name: "latency",
-        arity: -2,
         group: Group::Server,
         since: "2.8.13",
-        complexity: "Depends on subcommand.",
         summary: "Reports on delays.",
         ..DEFAULT.container(LATENCY_SUBCOMMANDS)
     },
     Command {
         name: "hotkeys",
-        arity: -2,
         group: Group::Server,
         since: "8.6.0",
-        complexity: "Depends on subcommand.",
         summary: "Finds the keys that take most time and traffic.",
         ..DEFAULT.container(HOTKEYS_SUBCOMMANDS)
     },

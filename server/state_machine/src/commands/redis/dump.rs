@@ -37,7 +37,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Replies with a value in the form in which RESTORE takes it.",
         syntax: "key",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..DEFAULT.read(Returns::Whole, Pages::All, dump)
     },
     Command {

@@ -96,7 +96,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "ttl",
         summary: "Tells how many seconds a key has left.",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..EXPIRY.read(Returns::Short, Pages::Unread, |ctx, args, out| {
             tell(ctx, args, out, |at_ms, now_ms| {
                 round_to_seconds(left_ms(at_ms, now_ms))
@@ -108,7 +107,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.6.0",
         summary: "Tells how many milliseconds a key has left.",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..EXPIRY.read(Returns::Short, Pages::Unread, |ctx, args, out| {
             tell(ctx, args, out, left_ms)
         })
@@ -117,7 +115,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "expiretime",
         since: "7.0.0",
         summary: "Tells the Unix time in seconds at which a key expires.",
-        key_uses: &[key_uses::READ],
         ..EXPIRY.read(Returns::Short, Pages::Unread, |ctx, args, out| {
             tell(ctx, args, out, |at_ms, _| {
                 round_to_seconds(ctx.keyspace.clock_offset.visible(at_ms))
@@ -128,7 +125,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "pexpiretime",
         since: "7.0.0",
         summary: "Tells the Unix time in milliseconds at which a key expires.",
-        key_uses: &[key_uses::READ],
         ..EXPIRY.read(Returns::Short, Pages::Unread, |ctx, args, out| {
             tell(ctx, args, out, |at_ms, _| {
                 ctx.keyspace.clock_offset.visible(at_ms)

@@ -72,7 +72,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST | NAMES_FIELDS,
         summary: "Replies with the value of a field.",
         syntax: "key field",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::FIELD, hget)
     },
     Command {
@@ -82,7 +81,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of fields asked for",
         summary: "Replies with the values of several fields.",
         syntax: "key field [field ...]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Named, Pages::FIELDS, hmget)
     },
     Command {

@@ -11,7 +11,7 @@ use crate::commands::decimal::Decimal;
 use crate::commands::flags::{DENYOOM, FAST, REPEATABLE, WRITE};
 use crate::commands::parse::integer;
 use crate::commands::{
-    Change, Command, CommandError, EffectRule, Outcome, Pages, Returns, WriteContext, key_uses,
+    Change, Command, CommandError, EffectRule, Outcome, Pages, Returns, WriteContext,
 };
 
 pub(crate) static COMMANDS: &[Command] = &[
@@ -21,7 +21,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: WRITE | DENYOOM | FAST | REPEATABLE,
         summary: "Adds an integer to the one in a field, which is zero if the field is absent.",
         syntax: "key field increment",
-        key_uses: &[key_uses::CHANGE],
         ..ROW.write(Change::Any, Returns::Short, Pages::FIELD, hincrby)
     },
     Command {
@@ -31,7 +30,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.6.0",
         summary: "Adds a number to the one in a field, which is zero if the field is absent.",
         syntax: "key field increment",
-        key_uses: &[key_uses::CHANGE],
         effects: EffectRule::FIELD,
         ..ROW.write(Change::Any, Returns::Short, Pages::FIELD, hincrbyfloat)
     },

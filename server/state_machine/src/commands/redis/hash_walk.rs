@@ -12,9 +12,7 @@ use super::hash::ROW;
 use crate::commands::flags::{READONLY, WALKS};
 use crate::commands::random::{self, SampleSize};
 use crate::commands::scan::{self, ScanOptions, Walk};
-use crate::commands::{
-    Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option, key_uses,
-};
+use crate::commands::{Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option};
 
 /// Maximum number of fields up to which iterating over all is faster than looking up each chosen
 /// one.
@@ -29,7 +27,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Replies with all fields of a hash and their values.",
         syntax: "key",
         tips: &["nondeterministic_output_order"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::All, Pages::HASH_ALL, hgetall)
     },
     Command {
@@ -40,7 +37,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists all fields of a hash.",
         syntax: "key",
         tips: &["nondeterministic_output_order"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::HASH_ALL, hkeys)
     },
     Command {
@@ -51,7 +47,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists the values of all fields of a hash.",
         syntax: "key",
         tips: &["nondeterministic_output_order"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Whole, Pages::HASH_ALL, hvals)
     },
     Command {
@@ -63,7 +58,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists fields and their values a few at a time, from a cursor to the next.",
         syntax: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::HASH_SCAN, hscan)
     },
     Command {
@@ -75,7 +69,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Picks fields of a hash at random.",
         syntax: "key [count [WITHVALUES]]",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::HASH_SAMPLE, hrandfield)
     },
 ];

@@ -22,10 +22,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "config",
-        arity: -2,
         group: Group::Server,
         since: "2.0.0",
-        complexity: "Depends on subcommand.",
         summary: "Reads and changes the configuration.",
         ..DEFAULT.container(CONFIG_SUBCOMMANDS)
     },

@@ -11,7 +11,7 @@ use crate::commands::flags::READONLY;
 use crate::commands::parse::integer;
 use crate::commands::{
     Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, Pages, ReadContext, Returns,
-    Split, StringRef, check_string_len, is_option, key_uses,
+    Split, StringRef, check_string_len, is_option,
 };
 
 /// The rows of this module.
@@ -30,7 +30,6 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
     complexity: "O(N*M), N and M being the lengths of the strings.",
     summary: "Finds the longest common subsequence of two strings.",
     syntax: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
-    key_uses: &[key_uses::READ],
     split: Split::Never,
     ..DEFAULT.read(Returns::Part, Pages::None, lcs)
 }];

@@ -104,7 +104,6 @@ pub(crate) static COMMANDS: &[Command] = &[
                      is less, and N the number of elements in it.",
         summary: "Replies with the elements from one index to another.",
         syntax: "key start stop",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Range, Pages::LIST_RANGE, lrange)
     },
     Command {
@@ -115,7 +114,6 @@ pub(crate) static COMMANDS: &[Command] = &[
                      is less.",
         summary: "Replies with the element at an index.",
         syntax: "key index",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::LIST_INDEX, lindex)
     },
 ];

@@ -70,7 +70,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of elements looked at.",
         summary: "Tells at which index, or indexes, an element stands.",
         syntax: "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::LIST_SEARCH, lpos)
     },
 ];

@@ -8,7 +8,7 @@ use crate::commands::flags::{DENYOOM, FAST, REPEATABLE, WRITE};
 use crate::commands::parse::integer;
 use crate::commands::{
     Category, Change, Command, CommandError, DEFAULT, Event, Family, Group, Keys, Outcome, Pages,
-    Returns, StringRef, WriteContext, key_uses,
+    Returns, StringRef, WriteContext,
 };
 
 const ROW: Family = Family {
@@ -27,7 +27,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: ROW.flags | REPEATABLE,
         summary: "Adds one to an integer, an absent key counting as 0.",
         syntax: "key",
-        key_uses: &[key_uses::CHANGE],
         event: Event::InPlace("incrby"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, incr)
     },
@@ -37,7 +36,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: ROW.flags | REPEATABLE,
         summary: "Subtracts one from an integer, an absent key counting as 0.",
         syntax: "key",
-        key_uses: &[key_uses::CHANGE],
         event: Event::InPlace("incrby"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, decr)
     },
@@ -47,7 +45,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: ROW.flags | REPEATABLE,
         summary: "Adds to an integer, an absent key counting as 0.",
         syntax: "key increment",
-        key_uses: &[key_uses::CHANGE],
         event: Event::InPlace("incrby"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, incrby)
     },
@@ -57,7 +54,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: ROW.flags | REPEATABLE,
         summary: "Subtracts from an integer, an absent key counting as 0.",
         syntax: "key decrement",
-        key_uses: &[key_uses::CHANGE],
         event: Event::InPlace("incrby"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, decrby)
     },
@@ -67,7 +63,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.6.0",
         summary: "Adds to a decimal fraction, an absent key counting as 0.",
         syntax: "key increment",
-        key_uses: &[key_uses::CHANGE],
         event: Event::InPlace("incrbyfloat"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, incrbyfloat)
     },

@@ -30,9 +30,7 @@ const FREQUENCY_UNKNOWN: CommandError = CommandError::text(
 
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "object",
-    arity: -2,
     since: "2.2.3",
-    complexity: "Depends on subcommand.",
     summary: "Looks at how a value is kept.",
     ..DEFAULT.container(SUBCOMMANDS)
 }];

@@ -9,10 +9,8 @@ use crate::commands::{Command, DEFAULT, Family, Group, NodeCommand};
 
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "prefix",
-    arity: -2,
     group: Group::Cluster,
     since: SINCE,
-    complexity: "Depends on subcommand.",
     summary: "Reports on prefixes and the groups that own them, and changes that.",
     ..DEFAULT.container(SUBCOMMANDS)
 }];

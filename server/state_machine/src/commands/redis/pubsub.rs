@@ -99,9 +99,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "pubsub",
-        arity: -2,
         since: "2.8.0",
-        complexity: "Depends on subcommand.",
         summary: "Tells who listens on this node.",
         ..ROW.container(SUBCOMMANDS)
     },

@@ -62,7 +62,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the length of the reply.",
         summary: "Replies with the part of a string between two offsets, both included.",
         syntax: "key start end",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::None, getrange)
     },
     Command {
@@ -72,7 +71,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the length of the reply.",
         summary: "The former name of GETRANGE.",
         syntax: "key start end",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::None, getrange)
     },
 ];

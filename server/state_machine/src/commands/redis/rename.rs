@@ -81,7 +81,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         keys: Keys::FIRST,
         summary: "Moves a key to another database unless it exists there.",
         syntax: "key db",
-        key_uses: &[key_uses::CHANGE],
         effects: EffectRule::MOVE,
         event: Event::Renames("move_from", "move_to"),
         ..DEFAULT.write(Change::Any, Returns::Short, Pages::None, move_key)

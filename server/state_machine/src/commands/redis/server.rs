@@ -40,9 +40,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "module",
-        arity: -2,
         since: "4.0.0",
-        complexity: "Depends on subcommand.",
         summary: "Tells of Redis's modules, which cannot be loaded.",
         ..ROW.container(MODULE_SUBCOMMANDS)
     },

@@ -66,7 +66,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists all members of a set.",
         syntax: "key",
         tips: &["nondeterministic_output_order"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::All, Pages::Union(1), smembers)
     },
     Command {
@@ -86,7 +85,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members asked for",
         summary: "Tells for each of several members whether a set has it.",
         syntax: "key member [member ...]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::SET_MEMBERS, smismember)
     },
     Command {
@@ -123,7 +121,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists members a few at a time, from a cursor to the next.",
         syntax: "key cursor [MATCH pattern] [COUNT count]",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::SET_SCAN, sscan)
     },
 ];

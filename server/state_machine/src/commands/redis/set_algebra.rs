@@ -26,7 +26,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists the members that all of the sets have.",
         complexity: INTERSECTION_COST,
         tips: &["nondeterministic_output_order"],
-        key_uses: &[key_uses::READ],
         ..READ_ROW.read(Returns::Part, Pages::Intersection, sinter)
     },
     Command {
@@ -49,7 +48,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: INTERSECTION_COST,
         summary: "Counts the members that all of the sets have, up to a limit.",
         syntax: "numkeys key [key ...] [LIMIT limit]",
-        key_uses: &[key_uses::READ],
         ..READ_ROW.read(Returns::Short, Pages::Intersection, sintercard)
     },
     Command {
@@ -57,7 +55,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists the members that any of the sets has.",
         complexity: TOTAL_COST,
         tips: &["nondeterministic_output_order"],
-        key_uses: &[key_uses::READ],
         ..READ_ROW.read(Returns::Part, Pages::Union(1), sunion)
     },
     Command {
@@ -72,7 +69,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists the members that only the first of the sets has.",
         complexity: TOTAL_COST,
         tips: &["nondeterministic_output_order"],
-        key_uses: &[key_uses::READ],
         ..READ_ROW.read(Returns::Part, Pages::Difference(1), sdiff)
     },
     Command {

@@ -46,7 +46,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Picks members of a set at random.",
         syntax: "key [count]",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::SET_SAMPLE, srandmember)
     },
 ];

@@ -13,8 +13,6 @@ const ROW: Family = Family {
 
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "snapshot",
-    arity: -2,
-    complexity: "Depends on subcommand.",
     summary: "Serves the tools for backups.",
     ..ROW.container(SUBCOMMANDS)
 }];

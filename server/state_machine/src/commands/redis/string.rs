@@ -33,7 +33,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: READONLY | FAST,
         summary: "Replies with the string at a key.",
         syntax: "key",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::String, Pages::None, get)
     },
     Command {
@@ -108,7 +107,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: WRITE | DENYOOM | FAST,
         summary: "Stores a string and replies with the one that was there.",
         syntax: "key value",
-        key_uses: &[key_uses::CHANGE],
         event: Event::As("set"),
         ..ROW.write(Change::Any, Returns::String, Pages::None, getset)
     },
@@ -130,7 +128,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Replies with the string at a key and sets or removes its expiry.",
         syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
                  PXAT unix-time-milliseconds | PERSIST]",
-        key_uses: &[key_uses::CHANGE],
         effects: EffectRule::EXPIRY,
         ..ROW.write(Change::Any, Returns::String, Pages::None, getex)
     },

@@ -40,7 +40,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         syntax: "key [key ...]",
         fan_out: FanOut::Each,
         tips: &["request_policy:multi_shard"],
-        key_uses: &[key_uses::READ],
         split: Split::Each,
         ..ROW.read(Returns::String, Pages::None, mget)
     },

@@ -331,7 +331,8 @@ impl Family {
 
     /// Returns the row of a command that only has subcommands.
     pub(crate) const fn container(mut self, subcommands: &'static [Command]) -> Command {
-        self.subcommands = subcommands;
+        (self.subcommands, self.arity) = (subcommands, -2);
+        self.complexity = "Depends on subcommand.";
         self.row(
             Change::None,
             Returns::Short,

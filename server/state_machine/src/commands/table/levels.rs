@@ -6,24 +6,22 @@ use bailiwick_ids::{Feature, Level};
 use super::categories::is_module_category;
 use super::flags::{KEEPS_KEYS, LEVEL_7, LEVEL_8, LEVEL_9};
 use super::registry::find;
-use crate::commands::{Change, Command, CommandError, CommandRef, DEFAULT, Outcome, WriteContext};
+use crate::commands::{
+    Change, Command, CommandError, CommandRef, DEFAULT, Family, Outcome, WriteContext,
+};
 
 /// What an operator is told when something is refused because of the level.
 pub const FINISH_UPGRADE: &str = "upgrade all nodes, and run CLUSTER UPGRADE FINISH";
 
+const PROOF: Family = DEFAULT.with(KEEPS_KEYS);
+
 pub(crate) static COMMANDS: &[Command] = &[
     // -> OK. It does nothing, but is logged only in an entry of level 7 or above.
-    DEFAULT
-        .with(LEVEL_7 | KEEPS_KEYS)
-        .step("_level", 1, Change::Any, level),
+    PROOF.with(LEVEL_7).step("_level", 1, Change::Any, level),
     // -> OK. The same for level 8.
-    DEFAULT
-        .with(LEVEL_8 | KEEPS_KEYS)
-        .step("_level8", 1, Change::Any, level),
+    PROOF.with(LEVEL_8).step("_level8", 1, Change::Any, level),
     // -> OK. The same for level 9.
-    DEFAULT
-        .with(LEVEL_9 | KEEPS_KEYS)
-        .step("_level9", 1, Change::Any, level),
+    PROOF.with(LEVEL_9).step("_level9", 1, Change::Any, level),
 ];
 
 /// The internal command that succeeds only in an entry of at least this level, which is 7 or above.

@@ -30,7 +30,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: READONLY,
         summary: "Tells the distance between two places.",
         syntax: "key member1 member2 [M | KM | FT | MI]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::TWO_SCORES, geodist)
     },
     Command {
@@ -40,7 +39,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of places asked for",
         summary: "Replies with the standard geohashes of places.",
         syntax: "key [member [member ...]]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::SCORES, geohash)
     },
     Command {
@@ -50,7 +48,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of places asked for",
         summary: "Replies with the longitudes and latitudes of places.",
         syntax: "key [member [member ...]]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::SCORES, geopos)
     },
 ];

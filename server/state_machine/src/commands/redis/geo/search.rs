@@ -35,7 +35,6 @@ pub(crate) static COMMANDS: &[Command] = &[
                  | BYPOLYGON num-vertices longitude latitude longitude latitude \
                  longitude latitude [longitude latitude ...]> \
                  [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::AREA, geosearch)
     },
     Command {
@@ -89,7 +88,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists the places within a radius.",
         syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] \
                  [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::RADIUS, georadius_ro)
     },
     Command {
@@ -121,7 +119,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists the places within a radius around a member.",
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                  [COUNT count [ANY]] [ASC | DESC]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::MEMBER_RADIUS, georadiusbymember_ro)
     },
 ];

@@ -27,7 +27,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Replies with the values of fields and sets or removes their expiry.",
         syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
                  PXAT unix-time-milliseconds | PERSIST] <FIELDS numfields field [field ...]>",
-        key_uses: &[key_uses::CHANGE],
         effects: EffectRule::FIELD_TIMES,
         ..ROW.write(Change::Any, Returns::Fields, Pages::COUNTED_FIELDS, hgetex)
     },

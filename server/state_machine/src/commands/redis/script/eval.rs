@@ -75,10 +75,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "script",
-        arity: -2,
         group: Group::Scripting,
         since: "2.6.0",
-        complexity: "Depends on subcommand.",
         summary: "Looks after scripts.",
         ..DEFAULT.container(SUBCOMMANDS)
     },

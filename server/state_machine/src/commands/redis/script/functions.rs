@@ -53,10 +53,8 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "function",
-        arity: -2,
         group: Group::Scripting,
         since: "7.0.0",
-        complexity: "Depends on subcommand.",
         summary: "Looks after functions.",
         ..DEFAULT.container(SUBCOMMANDS)
     },

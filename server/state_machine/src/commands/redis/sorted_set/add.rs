@@ -46,7 +46,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)) where N is the size of the sorted set",
         summary: "Adds to the score of a member, an absent member counting as 0.",
         syntax: "key increment member",
-        key_uses: &[key_uses::CHANGE],
         event: Event::As("zincr"),
         ..ROW.write(
             Change::Scores,

@@ -54,7 +54,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists the members of any of several sorted sets.",
         syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] \
                  [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
-        key_uses: &[key_uses::READ],
         ..READING.read(Returns::Part, Pages::Union(1), zunion)
     },
     Command {
@@ -63,7 +62,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists the members that all of several sorted sets have.",
         syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] \
                  [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
-        key_uses: &[key_uses::READ],
         ..READING.read(Returns::Part, Pages::Intersection, zinter)
     },
     Command {
@@ -71,7 +69,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: DIFF_COST,
         summary: "Lists the members of a sorted set that no other has.",
         syntax: "numkeys key [key ...] [WITHSCORES]",
-        key_uses: &[key_uses::READ],
         ..READING.read(Returns::Part, Pages::Difference(2), zdiff)
     },
     Command {
@@ -80,7 +77,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N*K) where N is the size of the smallest set and K the number of sets",
         summary: "Counts the members that all of several sorted sets have.",
         syntax: "numkeys key [key ...] [LIMIT limit]",
-        key_uses: &[key_uses::READ],
         ..READING.read(Returns::Short, Pages::Intersection, zintercard)
     },
     Command {

@@ -19,7 +19,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Replies with the score of a member.",
         syntax: "key member",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::SCORES, zscore)
     },
     Command {
@@ -30,7 +29,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members asked for",
         summary: "Replies with the scores of several members.",
         syntax: "key member [member ...]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::SCORES, zmscore)
     },
     Command {
@@ -51,7 +49,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)) where N is the size of the sorted set",
         summary: "Tells how many members have a lower place than a member.",
         syntax: "key member [WITHSCORE]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::RANK, zrank)
     },
     Command {
@@ -62,7 +59,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)) where N is the size of the sorted set",
         summary: "Tells how many members have a higher place than a member.",
         syntax: "key member [WITHSCORE]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::RANK, zrevrank)
     },
     Command {
@@ -74,7 +70,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Lists members and scores a few at a time, from a cursor to the next.",
         syntax: "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::ZSET_SCAN, zscan)
     },
 ];

@@ -30,7 +30,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Lists the members in a range of ranks, scores or members.",
         syntax: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
-        key_uses: &[key_uses::READ],
         ..RANGE.read(Returns::Part, Pages::ZSET_RANGE, zrange)
     },
     Command {
@@ -38,7 +37,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.8.9",
         summary: "Lists the members between two members, where all scores are equal.",
         syntax: "key min max [LIMIT offset count]",
-        key_uses: &[key_uses::READ],
         ..RANGE.read(Returns::Part, Pages::BY_LEX, zrangebylex)
     },
     Command {
@@ -46,7 +44,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "1.0.5",
         summary: "Lists the members between two scores.",
         syntax: "key min max [WITHSCORES] [LIMIT offset count]",
-        key_uses: &[key_uses::READ],
         ..RANGE.read(Returns::Part, Pages::BY_SCORE, zrangebyscore)
     },
     Command {
@@ -54,7 +51,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Lists the members in a range of ranks, which count from the highest score.",
         syntax: "key start stop [WITHSCORES]",
-        key_uses: &[key_uses::READ],
         ..RANGE.read(Returns::Part, Pages::BY_RANK_DOWN, zrevrange)
     },
     Command {
@@ -62,7 +58,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.8.9",
         summary: "Lists the members between two members backwards, where all scores are equal.",
         syntax: "key max min [LIMIT offset count]",
-        key_uses: &[key_uses::READ],
         ..RANGE.read(Returns::Part, Pages::BY_LEX_DOWN, zrevrangebylex)
     },
     Command {
@@ -70,7 +65,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.2.0",
         summary: "Lists the members between two scores, the highest first.",
         syntax: "key max min [WITHSCORES] [LIMIT offset count]",
-        key_uses: &[key_uses::READ],
         ..RANGE.read(Returns::Part, Pages::BY_SCORE_DOWN, zrevrangebyscore)
     },
     Command {
@@ -103,7 +97,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: LOG_N,
         summary: "Counts the members between two scores.",
         syntax: "key min max",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::SCORE_BOUNDS, zcount)
     },
     Command {
@@ -114,7 +107,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: LOG_N,
         summary: "Counts the members between two members, where all scores are equal.",
         syntax: "key min max",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Short, Pages::LEX_BOUNDS, zlexcount)
     },
 ];

@@ -8,9 +8,7 @@ use bailiwick_keyspace::{Elements, SortedSet};
 use super::{ROW, write_head, write_ranks};
 use crate::commands::flags::READONLY;
 use crate::commands::random::{self, SampleSize};
-use crate::commands::{
-    Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option, key_uses,
-};
+use crate::commands::{Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option};
 
 const OUT_OF_RANGE: CommandError = CommandError::text("ERR value is out of range");
 
@@ -23,7 +21,6 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
     summary: "Replies with members chosen at random.",
     syntax: "key [count [WITHSCORES]]",
     tips: &["nondeterministic_output"],
-    key_uses: &[key_uses::READ],
     ..ROW.read(Returns::Part, Pages::ZSET_SAMPLE, zrandmember)
 }];
 

@@ -24,10 +24,8 @@ const EXISTS: CommandError = CommandError::text("BUSYGROUP Consumer Group name a
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "xgroup",
-        arity: -2,
         group: super::Group::Stream,
         since: "5.0.0",
-        complexity: "Depends on subcommand.",
         summary: "Manages consumer groups.",
         ..DEFAULT.container(SUBCOMMANDS)
     },

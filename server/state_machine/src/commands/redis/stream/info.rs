@@ -12,7 +12,6 @@ use crate::commands::flags::READONLY;
 use crate::commands::parse::integer;
 use crate::commands::{
     Command, CommandError, DEFAULT, Family, Keys, Outcome, Pages, ReadContext, Returns, is_option,
-    key_uses,
 };
 
 /// Default number of entries of each kind shown by FULL.
@@ -24,10 +23,8 @@ const COUNTED_MAX_BYTES: usize = 1 << 20;
 /// The rows of this module.
 pub(crate) static COMMANDS: &[Command] = &[Command {
     name: "xinfo",
-    arity: -2,
     group: super::Group::Stream,
     since: "5.0.0",
-    complexity: "Depends on subcommand.",
     summary: "Looks into streams, groups and consumers.",
     ..DEFAULT.container(SUBCOMMANDS)
 }];
@@ -50,7 +47,6 @@ static SUBCOMMANDS: &[Command] = &[
         summary: "Describes the consumers of a group.",
         syntax: "key group",
         tips: &["nondeterministic_output"],
-        key_uses: &[key_uses::READ],
         ..SUBCOMMAND.read(Returns::Part, Pages::CONSUMERS, consumers)
     },
     Command {
@@ -58,7 +54,6 @@ static SUBCOMMANDS: &[Command] = &[
         arity: 3,
         summary: "Describes the groups of a stream.",
         syntax: "key",
-        key_uses: &[key_uses::READ],
         ..SUBCOMMAND.read(Returns::Part, Pages::STREAM_GROUPS, groups)
     },
     SUBCOMMAND.help(ROW.since),
@@ -67,7 +62,6 @@ static SUBCOMMANDS: &[Command] = &[
         arity: -3,
         summary: "Describes a stream, with FULL its entries, groups and consumers too.",
         syntax: "key [FULL [COUNT count]]",
-        key_uses: &[key_uses::READ],
         ..SUBCOMMAND.read(Returns::Part, Pages::STREAM_INFO, stream)
     },
 ];

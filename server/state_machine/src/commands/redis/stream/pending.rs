@@ -8,9 +8,7 @@ use super::reply::write_id;
 use super::{ROW, id, no_group};
 use crate::commands::flags::READONLY;
 use crate::commands::parse::integer;
-use crate::commands::{
-    Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option, key_uses,
-};
+use crate::commands::{Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option};
 
 /// The rows of this module.
 pub(crate) static COMMANDS: &[Command] = &[Command {
@@ -21,7 +19,6 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
     summary: "Tells what has been delivered to whom and not acknowledged.",
     syntax: "key group [[IDLE min-idle-time] start end count [consumer]]",
     tips: &["nondeterministic_output"],
-    key_uses: &[key_uses::READ],
     ..ROW.read(Returns::Part, Pages::PENDING, xpending)
 }];
 

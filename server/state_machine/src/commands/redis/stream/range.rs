@@ -7,9 +7,7 @@ use super::reply::write_entries;
 use super::{ROW, id};
 use crate::commands::flags::{READONLY, WALKS};
 use crate::commands::parse::integer;
-use crate::commands::{
-    Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option, key_uses,
-};
+use crate::commands::{Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option};
 
 /// The rows of this module.
 pub(crate) static COMMANDS: &[Command] = &[
@@ -20,7 +18,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of entries returned.",
         summary: "Replies with the entries from one ID to another.",
         syntax: "key start end [COUNT count]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::STREAM_RANGE, xrange)
     },
     Command {
@@ -30,7 +27,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: "O(N), N being the number of entries returned.",
         summary: "Replies with the entries from one ID back to another.",
         syntax: "key end start [COUNT count]",
-        key_uses: &[key_uses::READ],
         ..ROW.read(Returns::Part, Pages::STREAM_RANGE_DOWN, xrevrange)
     },
 ];

@@ -34,7 +34,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Replies with the entries of one stream or several behind given IDs.",
         syntax: "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
         timeout: Timeout::Option,
-        key_uses: &[key_uses::READ],
         split: Split::Sources,
         ..ROW.read(Returns::Part, Pages::STREAM_READ, xread)
     },
