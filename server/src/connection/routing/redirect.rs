@@ -53,7 +53,7 @@ impl Routing {
             routes: node.core.routes(),
             reads_copies: caller.client.has(ClientFlag::Readonly) && command.has(Flag::Readonly),
         };
-        let keys: Vec<&[u8]> = keys_named(&command, args).collect();
+        let keys: Vec<&[u8]> = keys_named(command, args).collect();
         let keys = keys.iter().copied();
         let asks_for_all = caller.session.redirects_all;
         let mut elsewhere =

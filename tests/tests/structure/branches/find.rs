@@ -82,12 +82,11 @@ fn collect(tokens: &[Token], bindings: &mut Bindings, found: &mut Vec<Branch>) {
     bindings.truncate(outer_bindings);
 }
 
+/// The form of a branch, its subject, and the values with which that is compared.
+type Compared<'a> = (Form, &'a [Token], Vec<&'a [Token]>);
+
 /// What `token` compares with what.
-fn compared<'a>(
-    before: &'a [Token],
-    token: &Token,
-    after: &'a [Token],
-) -> Option<(Form, &'a [Token], Vec<&'a [Token]>)> {
+fn compared<'a>(before: &'a [Token], token: &Token, after: &'a [Token]) -> Option<Compared<'a>> {
     let is_among = |all: &[&str]| all.iter().any(|it| token.is(it));
     if is_among(&OPERATORS) {
         let end = after.iter().take_while(|it| is_operand(it)).count();

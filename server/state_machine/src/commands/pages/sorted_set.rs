@@ -31,7 +31,7 @@ impl Pages {
     pub(crate) const ZSET_SAMPLE: Self = Self::SortedSet(|it| {
         let wanted = SampleSize::parse(it.args.get(2)?).ok()?.of(it.set.len());
         (wanted >= it.value.page_usage().pages)
-            .then(|| _ = it.pages.need_ranks(0..it.set.len(), it.needs))
+            .then(|| it.pages.need_ranks(0..it.set.len(), it.needs))
     });
 
     pub(crate) const ZSET_ADD: Self = Self::SortedSet(|it| it.add_pairs(false));
