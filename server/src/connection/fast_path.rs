@@ -23,7 +23,6 @@ use crate::session::ReplyMode;
 pub(super) fn run(
     caller: &Caller,
     pass: &mut Pass<'_>,
-
     max_items: usize,
     meter: Option<&mut Meter>,
 ) {
@@ -54,7 +53,6 @@ pub(super) fn run(
 fn read(
     caller: &Caller,
     pass: &mut Pass<'_>,
-
     mut count: impl FnMut(Option<&Routes>, CommandRef, Args<'_>, usize),
 ) -> Option<CommandRef> {
     let (request, outcome) = (&*pass.request, &mut *pass.outcome);

@@ -35,6 +35,7 @@ impl ReplyRoom {
             self.usual_bytes = Some(bytes / guesses.min(items).max(1));
         }
     }
+
     /// Hands back the gathered items that belong into a later proposal. Returns whether the others
     /// have to [wait](ReplyRoom::wait). A batch across groups was cut while it was gathered.
     #[inline]

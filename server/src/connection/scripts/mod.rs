@@ -41,7 +41,8 @@ use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::blocking;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, FoundScripts, Outcome, ScriptCall, check_script_flush, lookup,
+    CommandError, CommandRef, FoundScripts, Outcome, ScriptCall, calls_by_digest,
+    check_script_flush, lookup,
 };
 
 use self::comparison::{Callee, confirm};
@@ -284,15 +285,9 @@ impl FanOutRequest {
 /// Whether the pipeline may have an `EVALSHA` that runs in one of several groups.
 #[inline]
 pub(super) fn may_be_lacking(caller: &Caller, pipeline: &ProposalRequest) -> bool {
-    if caller.node.core.host().is_none() {
-        return false;
-    }
-
-    (0..pipeline.requests.len()).any(|request| {
-        let name = pipeline.args(request).get(0);
-        // Only such names are worth a lookup, which comes later.
-        matches!(name, Some([b'e' | b'E', b'v' | b'V', _, _, _, ..]))
-    }) && caller.node.core.routes().is_some()
+    caller.node.core.host().is_some()
+        && (0..pipeline.requests.len()).any(|at| calls_by_digest(pipeline.args(at)))
+        && caller.node.core.routes().is_some()
 }
 
 /// Whether these requests of the pipeline may have left a script in one group only.

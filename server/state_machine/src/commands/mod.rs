@@ -90,7 +90,7 @@ pub use redis::json::may_create_path;
 pub use redis::migrate::MigrateOptions;
 pub(crate) use redis::migrate::NO_MIGRATE;
 pub(crate) use redis::script::LOOK_STEPS;
-pub use redis::script::sharing::{ScriptCall, digest_of_dump};
+pub use redis::script::sharing::{ScriptCall, calls_by_digest, digest_of_dump};
 pub use redis::script::{
     Answers, FoundScripts, GivenAnswers, Listening, QUICK_STEPS, Question, RunningFunction,
     ScriptInput, ScriptObserver, ScriptView, Scripts, StepBudget, check_script_flush,

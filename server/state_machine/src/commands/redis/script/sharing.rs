@@ -72,6 +72,14 @@ pub enum ScriptCall {
     Function,
 }
 
+/// Whether a request is `EVALSHA` or `EVALSHA_RO`, by its name alone, which is cheaper than a lookup.
+#[must_use]
+#[inline]
+pub fn calls_by_digest(args: Args<'_>) -> bool {
+    let start = args.get(0).and_then(|name| name.get(..7));
+    start.is_some_and(|it| it.eq_ignore_ascii_case(b"evalsha"))
+}
+
 impl Command {
     /// `None` if it is not `EVAL`, `EVALSHA`, `FCALL` or a read-only form of these.
     #[must_use]
@@ -90,8 +98,7 @@ impl Command {
         // The rights of a limited user come first: `_AS user rules`.
         let has_rights = matches!(self.name, "_as" | "_as_ro");
         let args = args.from(if has_rights { 3 } else { 0 });
-        let is_called = args.get(0)?.get(..7)?.eq_ignore_ascii_case(b"evalsha");
-        args.get(1).filter(|_| is_called)
+        args.get(1).filter(|_| calls_by_digest(args))
     }
 
     /// Whether a request is `FCALL` or `FCALL_RO`, also within an internal command.
