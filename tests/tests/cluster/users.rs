@@ -330,11 +330,14 @@ fn pipelined_scripts_are_checked_through_every_node_and_monitors_see_them_in_ord
             assert_eq!([0, 2, 3].map(|at| &*replies[at]), [allowed, ":1", allowed]);
             assert!([1, 4].iter().all(|at| replies[*at].starts_with("-NOPERM")));
         }
+        client.call("ECHO end");
+        client.run_all(&["MULTI", &reads[0], &reads[1]]);
+        let replies = client.call("EXEC");
+        assert!(replies.starts_with("*2|$1|v|-NOPERM"), "{replies}");
         // Only a member of the group learns what scripts have called.
         if node == OUTSIDER {
             continue;
         }
-        client.call("ECHO end");
         let lines = std::iter::repeat_with(|| monitor.read());
         let shown = lines.map(|it| it.split('"').nth(1).unwrap().to_owned());
         assert_eq!(
@@ -342,6 +345,6 @@ fn pipelined_scripts_are_checked_through_every_node_and_monitors_see_them_in_ord
             "EVAL SET EVAL STRLEN EVAL SET EVAL EVAL_RO GET EVAL_RO STRLEN EVAL_RO GET EVAL_RO"
         );
         let log = cluster.lines(node).call("ACL LOG");
-        assert!(log.contains("count|:4|") && log.contains("secret"), "{log}");
+        assert!(log.contains("count|:5|") && log.contains("secret"), "{log}");
     }
 }

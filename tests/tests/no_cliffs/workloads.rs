@@ -146,6 +146,10 @@ fn reads(key: &str, Digests { name_of, .. }: &Digests) -> Vec<Step> {
         step!("LRANGE {key}:history 0 -1" => "*2|$1|a|$1|b"),
         step!("HGET {key}:profile name" => "$3|ada"),
     ]));
+    steps.extend(multi([
+        step!("FCALL_RO peek 1 {key}:name" => "$3|ada"),
+        step!("EVALSHA_RO {name_of} 1 {key}:profile" => "$3|ada"),
+    ]));
     steps
 }
 

@@ -108,6 +108,7 @@ impl Scripting {
         if std::mem::take(&mut self.has_rights_to_add) {
             rights::substitute(caller, proposal);
         }
+        rights::mark_reading_steps(caller, &mut proposal.request);
     }
 }
 

@@ -2,16 +2,18 @@
 //!
 //! Each replica checks the calls of such a script, so it goes to its group behind `_AS` and the rights
 //! of its user. The steps of a transaction are copied anyway, and get them then. A single command is
-//! gathered as it is, and has a substitute only while its proposal is under way; one that only reads
-//! has `_AS_RO`.
+//! gathered as it is, and has a substitute only while its proposal is under way. A script that only
+//! reads goes behind `_AS_RO` if its group knows that, and so needs no entry.
 //!
 //! *Invariant: a script that needs rights runs nowhere without them.*
 
 use bailiwick_frame::{Args, ReplyRef, RequestBuf};
-use bailiwick_group::proposal::{Item, Proposal, Substitutes};
+use bailiwick_group::proposal::{
+    Item, Proposal, ProposalRequest, Substitutes, Target, TransactionStep,
+};
 use bailiwick_replication::Feature;
 use bailiwick_services::acl::AclLogContext;
-use bailiwick_state_machine::commands::{CommandRef, Flag, Keys, find};
+use bailiwick_state_machine::commands::{CommandRef, Flag, Keys, find, lookup, lookup_logged};
 
 use crate::connection::caller::Caller;
 use crate::connection::measure::meter::item_replies;
@@ -55,16 +57,41 @@ fn wrap(
     )
 }
 
+/// Whether a group is known to have `_AS_RO`. One without a replica here may be of a lower level.
+fn takes_reads(caller: &Caller, target: Target) -> bool {
+    let (core, level_9) = (&caller.node.core, Feature::LEVEL_9_COMMANDS);
+    core.has(level_9) && (core.group_replicas.get(target)).is_some_and(|it| it.has(level_9))
+}
+
+/// Gives `_AS_RO` to the steps of transactions that can have it. Their group was not known when they
+/// got their rights.
+pub(super) fn mark_reading_steps(caller: &Caller, asked: &mut ProposalRequest) {
+    for item in &mut asked.items {
+        let Item::Transaction(transaction) = item else {
+            continue;
+        };
+        for step in &mut transaction.steps {
+            if let TransactionStep::Command {
+                request, command, ..
+            } = step
+                && let Keys::Inner { at } = command.keys
+                && let args = transaction.arguments.get(*request)
+                && lookup(args.from(at.into())).is_ok_and(|it| !it.is_write())
+                && transaction.across.is_none()
+                && takes_reads(caller, asked.target)
+            {
+                let read = RequestBuf::of([&b"_AS_RO"[..]].into_iter().chain(args.iter().skip(1)));
+                *command = lookup_logged(read.get(0)).expect("the wrapper is ours");
+                *request = transaction.arguments.push(read.get(0).iter());
+            }
+        }
+    }
+}
+
 /// Has the scripts among the items proposed with the rights of their user.
 pub(super) fn substitute(caller: &Caller, proposal: &mut Proposal) {
     let (asked, mut substitutes) = (&mut proposal.request, Box::<Substitutes>::default());
-    // A group elsewhere may be of a lower level. `_AS` is logged, whatever it wraps.
-    let (core, level_9) = (&caller.node.core, Feature::LEVEL_9_COMMANDS);
-    let replica = core.group_replicas.get(asked.target);
-    let (takes_reads, mut kept) = (
-        core.has(level_9) && replica.is_some_and(|it| it.has(level_9)),
-        0,
-    );
+    let (takes_reads, mut kept) = (takes_reads(caller, asked.target), 0);
     for item in &mut asked.items {
         if substitutes.requests.bytes_len() > MAX_SUBSTITUTED_BYTES {
             break;
