@@ -1,6 +1,6 @@
 //! Redis's names for events on keys.
 //!
-//! Most events have the name of their command; a row names an [`Event`] otherwise. This module also
+//! Most events have the name of their command; a row names an `Event` otherwise. This module also
 //! has the order in which Redis reports several events of one command.
 
 use std::borrow::Cow;
