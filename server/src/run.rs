@@ -20,7 +20,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use bailiwick_cluster::cluster_node::{ClusterNode, OwnPorts};
@@ -149,7 +148,7 @@ pub fn run(
 /// A running node. Several may run in one process, each in a [`NodeScope`] of its own.
 pub struct Running {
     pub node: Arc<Node>,
-    workers: Vec<thread::JoinHandle<()>>,
+    workers: Vec<threads::JoinHandle<()>>,
     /// File descriptors reserved for its clients and for itself.
     _open_files: open_files::Share,
 }
@@ -531,7 +530,7 @@ fn load_groups(
 }
 
 /// Subscribes the node to messages published on other nodes, and sends them its own.
-fn listen_to_nodes(node: &Arc<Node>, host: &Arc<Host>) -> thread::JoinHandle<()> {
+fn listen_to_nodes(node: &Arc<Node>, host: &Arc<Host>) -> threads::JoinHandle<()> {
     let mut others = Vec::from_iter(host.cluster().nodes.iter().map(|it| it.id));
     others.retain(|it| *it != host.me().node);
     node.pubsub.connect(host.links().clone(), others);
@@ -618,7 +617,7 @@ fn host_config(
 fn spawn_workers(
     node: &Arc<Node>,
     listeners: Listeners,
-) -> Result<Vec<thread::JoinHandle<()>>, io::Error> {
+) -> Result<Vec<threads::JoinHandle<()>>, io::Error> {
     let spawn = |(index, sockets)| {
         let node = node.clone();
         threads::spawn(format!("worker-{index}"), move || {

@@ -15,11 +15,10 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_group::attention::Condition;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::threads::{self, JoinHandle};
 use bailiwick_settings::system;
 
 use crate::node::Node;

@@ -27,6 +27,7 @@ mod send_window;
 mod signal;
 pub mod task;
 mod task_records;
+mod thread_handle;
 mod thread_pool;
 pub mod threads;
 pub mod ticks;

@@ -11,10 +11,10 @@ use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 pub use crate::task_records::{PersistentFailure, TaskReport};
+use crate::threads::JoinHandle;
 use crate::{Backoff, NodeScope, Wait, threads};
 
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));

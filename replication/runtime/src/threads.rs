@@ -4,12 +4,14 @@ use std::cell::RefCell;
 use std::io;
 use std::marker::PhantomData;
 use std::sync::{Arc, mpsc};
-use std::thread::{self, JoinHandle, Scope, ScopedJoinHandle};
+use std::thread::{self, Scope};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::NodeScope;
+use crate::thread_handle::WorkDone;
+pub use crate::thread_handle::{JoinHandle, Joinable, ScopedJoinHandle, ThreadHandle};
 
 /// Stack size of a thread that runs scripts, which is every thread that applies entries or serves
 /// reads. 200 calls from C into Lua, of which each may hold a buffer of 8 KiB (as `gsub` does),
@@ -80,7 +82,9 @@ pub fn spawn_with_result<T: Send + 'static>(
     name: impl Into<String>,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    builder(name.into()).spawn(in_current_node(run))
+    let done = WorkDone::default();
+    let inner = builder(name.into()).spawn(done.set_after(in_current_node(run)))?;
+    Ok(JoinHandle::new(inner.thread().clone(), inner, done))
 }
 
 /// Like [`spawn_with_result`], for a thread that borrows from its caller.
@@ -92,7 +96,9 @@ pub fn spawn_scoped<'scope, T: Send + 'scope>(
     name: impl Into<String>,
     run: impl FnOnce() -> T + Send + 'scope,
 ) -> io::Result<ScopedJoinHandle<'scope, T>> {
-    builder(name.into()).spawn_scoped(scope, in_current_node(run))
+    let done = WorkDone::default();
+    let inner = builder(name.into()).spawn_scoped(scope, done.set_after(in_current_node(run)))?;
+    Ok(ScopedJoinHandle::new(inner.thread().clone(), inner, done))
 }
 
 /// Starts threads in advance, for a change that cannot be undone halfway. A mere check for room

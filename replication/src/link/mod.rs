@@ -64,9 +64,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Wait, threads};
 use parking_lot::Mutex;
 

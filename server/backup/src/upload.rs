@@ -17,13 +17,13 @@ pub(crate) mod seeded;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_replication::log_tap::{EntryRun, entries_in};
 use bailiwick_runtime::rare;
 #[cfg(not(test))]
 use bailiwick_runtime::threads;
+use bailiwick_runtime::threads::JoinHandle;
 
 use crate::error::Error;
 use crate::fork::Fork;

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 use bailiwick_replication::GroupId;
 use bailiwick_replication::steady_clock::SteadyClock;
 use bailiwick_runtime::Wait;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_state_machine::commands::CallRecording;
 use parking_lot::Mutex;
 

@@ -10,7 +10,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::thread;
 
 use bailiwick_directory::cluster_file::{Address, Cluster, NodeEntry};
 use bailiwick_replication::NodeId;
@@ -49,7 +48,7 @@ pub(super) struct Demo {
 struct Member {
     id: NodeId,
     node: Arc<Node>,
-    thread: thread::JoinHandle<()>,
+    thread: threads::JoinHandle<()>,
 }
 
 impl Demo {

@@ -13,10 +13,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Wait, threads};
 use bailiwick_services::redis_client::RedisClient;
 use parking_lot::Mutex;

@@ -12,11 +12,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_replication::NodeId;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::threads::{self, JoinHandle};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};

@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use bailiwick_runtime::threads;
+use bailiwick_runtime::threads::{self, JoinHandle};
 
 use crate::catalog::Catalog;
 use crate::error::Error;

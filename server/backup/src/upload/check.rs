@@ -6,10 +6,10 @@
 //! *Invariant: once a generation is found damaged, only a check that passes makes it safe again.*
 
 use std::collections::BTreeSet;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_runtime::Task;
+use bailiwick_runtime::threads::JoinHandle;
 use serde::{Deserialize, Serialize};
 
 use super::{Current, threads};

@@ -3,9 +3,8 @@
 use std::cell::RefCell;
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::JoinHandle;
 
-use bailiwick_runtime::threads;
+use bailiwick_runtime::threads::{self, JoinHandle};
 
 /// Dropping the sender starts the job, whose end closes the receiver.
 type HeldJob = (Sender<()>, Receiver<()>);

@@ -4,11 +4,11 @@
 //! is retried. Both files are only caches: a node starts without them.
 
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::{fs, io};
 
 use bailiwick_directory::directory::{Directory, Store};
 use bailiwick_group::group::Host;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Task, threads};
 
 use super::root_history::RootHistory;

@@ -17,7 +17,6 @@ mod replica_starts;
 pub mod root_history;
 
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, Level, NodeId};
@@ -35,7 +34,7 @@ use bailiwick_group::group::{ClusterLevel, DirectoryMode, Host, NodeServices, cl
 use bailiwick_group::group_replicas::GroupReplicas;
 use bailiwick_group::service::Service;
 use bailiwick_group::trace::TraceNotice;
-use bailiwick_runtime::threads::spawn_early;
+use bailiwick_runtime::threads::{JoinHandle, spawn_early};
 pub use cluster_members::ClusterMembers;
 use directory_sync::{DirectorySync, SyncEvent};
 

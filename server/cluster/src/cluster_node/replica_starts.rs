@@ -4,9 +4,9 @@
 //! gossip of the others. Invariant: a group has at most one attempt at a time.
 
 use std::collections::BTreeMap;
-use std::thread::JoinHandle;
 
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Task, threads};
 
 const TASK: &str = "group-start";

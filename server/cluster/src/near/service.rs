@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, SyncSender};
-use std::thread::{JoinHandle, Thread};
+use std::thread::Thread;
 
 use arc_swap::ArcSwapOption;
 use bailiwick_authority::policy::Policies;
@@ -17,7 +17,7 @@ use bailiwick_group::proposal::{
 };
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{Feature, GroupId, NodeId};
-use bailiwick_runtime::threads::spawn_early;
+use bailiwick_runtime::threads::{JoinHandle, spawn_early};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::CopyView;
 use bailiwick_state_machine::state::{Origin, PROXIED};

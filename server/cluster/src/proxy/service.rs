@@ -1,7 +1,6 @@
 //! Joins the request sender and the proxy server with the links.
 
 use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_group::group::proxy_message::{ProxyMessage, RequestBatch};
@@ -12,7 +11,7 @@ use bailiwick_group::proposal::{Proposal, deliver, turn_away};
 use bailiwick_group::trace::TraceNotice;
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::threads::spawn_early;
+use bailiwick_runtime::threads::{JoinHandle, spawn_early};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{Origin, PROXIED};
 use bailiwick_state_machine::waiters::WaiterId;

@@ -64,13 +64,13 @@ mod yielding;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::FamilyStage;
 use bailiwick_authority::authority::Phase;
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::{Feature, GroupId};
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Backoff, ChangeSignal, NextTurn, Task, ThreadPool, Wait, ticks, wait};
 use bailiwick_state_machine::state::State;
 use parking_lot::Mutex;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_authority::authority::{
@@ -11,6 +10,7 @@ use bailiwick_authority::authority::{
 use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::open_replicas::OpenService;
 use bailiwick_directory::directory::record::Topic;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Task, rare, threads, wait};
 use bailiwick_state_machine::commands::Outcome;
 

@@ -7,7 +7,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::{OpenRecord, OpenStage};
@@ -19,6 +18,7 @@ use bailiwick_directory::directory::OpenPrefixId;
 use bailiwick_group::service::Service;
 use bailiwick_open::{Engine, Options};
 use bailiwick_replication::steady_clock::{boot_id, steady_ms, wall_ms};
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{NextTurn, Task, Wait, rare, threads};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_authority::authority::Placement;
@@ -13,6 +12,7 @@ use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_frame::ChangeRefusal;
 use bailiwick_group::group::{Group, clock};
 use bailiwick_replication::Feature;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{rare, threads, ticks, wait};
 use parking_lot::{Condvar, Mutex};
 

@@ -8,7 +8,6 @@
 mod review;
 
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bailiwick_cluster::node_core::NodeCore;
@@ -17,6 +16,7 @@ use bailiwick_directory::directory::{ROOT_GROUP, View};
 use bailiwick_group::group::Group;
 use bailiwick_replication::GroupId;
 use bailiwick_replication::consensus::Configuration;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Task, Wait};
 
 use crate::upgrade::UpgradeWatch;

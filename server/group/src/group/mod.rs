@@ -49,7 +49,6 @@ mod write;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::Duration;
 
 use arc_swap::Guard;
@@ -452,7 +451,7 @@ impl Group {
     pub fn start(
         self: &Arc<Self>,
         on_ready: impl FnOnce() + Send + 'static,
-    ) -> Vec<thread::JoinHandle<()>> {
+    ) -> Vec<threads::JoinHandle<()>> {
         self.look_after_scripts();
         let is_first = self.has_files() && self.disk_space().add(self);
         self.start_checkpoints();

@@ -16,12 +16,12 @@
 //! over. A load that is cancelled, because this is dropped, loses nothing. A crash may leave a
 //! checkpoint that is ahead of the log: its entries were decided, but the log does not know it yet.
 
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use bailiwick_replication::checkpoint::{self, PartialCheckpoint};
 use bailiwick_replication::{GroupId, LogIndex};
@@ -80,7 +80,7 @@ struct Load {
     bytes: u64,
     stop: Arc<AtomicBool>,
     outcome: Arc<Mutex<Option<LoadOutcome>>>,
-    thread: Option<thread::JoinHandle<()>>,
+    thread: Option<threads::JoinHandle<()>>,
 }
 
 type LoadOutcome = Result<State, String>;
@@ -330,7 +330,7 @@ impl Drop for CheckpointFiles {
 }
 
 impl Load {
-    fn give_up(self) -> Option<thread::JoinHandle<()>> {
+    fn give_up(self) -> Option<threads::JoinHandle<()>> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread
     }
@@ -351,7 +351,7 @@ struct LoadJob {
 
 impl LoadJob {
     /// Runs when the load before this one has ended, so that two states are never built at once.
-    fn run(&self, partial: Option<PartialCheckpoint>, before: Option<thread::JoinHandle<()>>) {
+    fn run(&self, partial: Option<PartialCheckpoint>, before: Option<threads::JoinHandle<()>>) {
         if let Some(before) = before {
             let _ = before.join();
         }

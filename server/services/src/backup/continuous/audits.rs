@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::Error;
 use bailiwick_backup::audit::StreamAudit;
 use bailiwick_backup::layout::StreamId;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::threads::{self, JoinHandle};
 
 use super::uploader::UploadSetup;
 

@@ -22,13 +22,13 @@ mod uploader;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::upload::WrittenHead;
 use bailiwick_cluster::NodeCore;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Wait, threads, wait};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;

@@ -5,13 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::target::list_text;
 use bailiwick_backup::{Error, Repository};
 use bailiwick_cluster::NodeCore;
-use bailiwick_runtime::threads;
+use bailiwick_runtime::threads::{self, JoinHandle};
 
 use super::peers::ask_for_report;
 use super::uploader::UploadSetup;

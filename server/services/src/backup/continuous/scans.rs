@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::Error;
 use bailiwick_backup::upload::{Inventory, scan_page};
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Task, threads};
 
 use super::audits::TargetAudits;

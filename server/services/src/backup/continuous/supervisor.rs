@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::audit::StreamAudit;
@@ -19,6 +18,7 @@ use bailiwick_backup::{BackupKey, Error, Repository};
 use bailiwick_cluster::NodeCore;
 use bailiwick_group::attention::Condition;
 use bailiwick_replication::NodeId;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{Task, Wait, threads};
 use bailiwick_settings::config::BackupSettings;
 

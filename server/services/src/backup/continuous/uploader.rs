@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::layout::StreamId;
@@ -17,6 +16,7 @@ use bailiwick_backup::upload::{
 use bailiwick_backup::{BackupKey, Error, Repository};
 use bailiwick_cluster::NodeCore;
 use bailiwick_replication::Feature;
+use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{threads, wait};
 use bailiwick_settings::config::BackupSettings;
 use parking_lot::Mutex;
