@@ -180,6 +180,10 @@ impl Shared {
         {
             tier.may_spill.store(state.may_spill(), Relaxed);
             self.start_spilling();
+            // The node's thread may be pausing.
+            if self.can_spill() && self.hooks.tier.is_spilling.load(Relaxed) {
+                self.hooks.memory.can_spill.store(true, Relaxed);
+            }
         }
     }
 
@@ -293,12 +297,8 @@ fn run_spilling(hooks: &GroupHooks) {
     let _attempt = Task::shared("spill").begin();
     loop {
         task::note_progress();
-        let mut groups = hooks.disk_space.groups();
-        groups.retain(|it| {
-            !it.checkpoints.is_closed() && it.shared.tier.as_ref().is_some_and(GroupTier::is_active)
-        });
-        let Some(first) = groups.first() else {
-            hooks.memory.can_spill.store(false, Relaxed);
+        let mut groups = look_at_groups(hooks);
+        let Some(first) = groups.first().cloned() else {
             return node.is_spilling.store(false, Relaxed);
         };
         let spare = first.spare_disk_bytes().unwrap_or(i64::MAX as u64);
@@ -317,10 +317,7 @@ fn run_spilling(hooks: &GroupHooks) {
         let (began, reads, mut is_busy) = (Instant::now(), node.cached_bytes(), false);
         while began.elapsed() < DISK_EVERY {
             let outcome = step_any(&groups);
-            hooks
-                .memory
-                .can_spill
-                .store(groups.iter().any(|it| it.shared.can_spill()), Relaxed);
+            groups = look_at_groups(hooks);
             let limit = limit_of(&first.tuning());
             is_busy |= outcome.is_some() || reads > 0 || hooks.data_bytes() > limit - limit / ROOM;
             if outcome != Some(true) {
@@ -328,6 +325,18 @@ fn run_spilling(hooks: &GroupHooks) {
             }
         }
     }
+}
+
+/// Returns the groups that use the tier, and notes whether one can spill. An earlier list will not
+/// do for that: a group that has just been created may be what fills the memory.
+fn look_at_groups(hooks: &GroupHooks) -> Vec<Arc<Group>> {
+    let mut groups = hooks.disk_space.groups();
+    groups.retain(|it| {
+        !it.checkpoints.is_closed() && it.shared.tier.as_ref().is_some_and(GroupTier::is_active)
+    });
+    let can_spill = groups.iter().any(|it| it.shared.can_spill());
+    hooks.memory.can_spill.store(can_spill, Relaxed);
+    groups
 }
 
 /// Takes steps, in the first group that can free more and those before it. A group is first by its
