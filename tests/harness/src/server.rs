@@ -521,7 +521,14 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         if thread::panicking() {
-            eprintln!("the server with process id {}: {}", self.pid(), self.tail());
+            // A signal leaves nothing in the log.
+            let ended = self.has_ended().ok().flatten();
+            let end = ended.map_or(String::new(), |it| format!(" has ended ({it})"));
+            eprintln!(
+                "the server with process id {}{end}: {}",
+                self.pid(),
+                self.tail()
+            );
         }
         if self.status.is_none() {
             // SAFETY: the call takes no pointer; the group is the child's own, made at its start,
