@@ -166,7 +166,6 @@ fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
 fn set_with_options(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (key, value) = (args.arg(1), args.arg(2));
     let options = SetOptions::parse(args, 3, Setter::Set)?;
-    // The released level only knows IFEQ.
     if let Some(Condition::Compared(comparison, _)) = options.condition
         && comparison != Comparison::Equal
         && ctx.level.lacks(Feature::REDIS_8_OPTIONS)

@@ -1,7 +1,7 @@
-//! The commands as scripts of the released level see them.
+//! The commands as scripts of earlier levels see them.
 //!
-//! A script can store the text of an error. So in an entry of that level, even a command that
-//! scripts may not call has to fail exactly as in the released build, or the replicas diverge.
+//! A script can store the text of an error. So in an entry of such a level, even a command that
+//! scripts may not call has to fail exactly as in that release, or the replicas diverge.
 
 use bailiwick_frame::Args;
 use bailiwick_ids::{Feature, Level};
