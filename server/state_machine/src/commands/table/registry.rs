@@ -236,7 +236,7 @@ pub fn find(name: &[u8]) -> Option<CommandRef> {
 }
 
 #[inline(always)]
-fn find_row(name: &[u8]) -> Option<CommandRef> {
+pub(crate) fn find_row(name: &[u8]) -> Option<CommandRef> {
     find_slot(name).map(|slot| slot.known)
 }
 

@@ -12,7 +12,8 @@ use super::answers::GivenAnswers;
 use super::limited::Limits;
 use super::observer::ScriptObserver;
 use crate::commands::internal::cross_group::{CallRouter, KeyScope};
-use crate::commands::{Command, CommandError, CommandRef, find};
+use crate::commands::table::registry::find_row;
+use crate::commands::{Command, CommandError, CommandRef};
 
 /// Step budget of a read-only script on a thread that serves other clients: at most a few
 /// milliseconds. A script that exceeds it is restarted on a thread of its group, so this work is
@@ -84,7 +85,7 @@ impl<'a> ScriptInput<'a> {
         if !self.is_step || !command.runs_script() {
             return None;
         }
-        let logged = find(command.name.strip_suffix("_ro")?.as_bytes())?;
+        let logged = find_row(command.name.strip_suffix("_ro")?.as_bytes())?;
         let input = Self {
             is_read_only: true,
             ..*self
