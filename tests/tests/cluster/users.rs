@@ -348,3 +348,53 @@ fn pipelined_scripts_are_checked_through_every_node_and_monitors_see_them_in_ord
         assert!(log.contains("count|:5|") && log.contains("secret"), "{log}");
     }
 }
+
+#[test]
+fn read_only_scripts_of_a_restricted_user_find_keys_of_other_groups() {
+    let cluster = start(Options::direct(4));
+    order(&cluster, 1, "ACL SETUSER app on >pw ~a:* ~b:k +@all");
+    order(&cluster, 1, "GROUP CREATE other NODES 2 4");
+    for line in ["PREFIX CREATE b: GROUP other", "SET a:k 1", "SET b:k 2"] {
+        cluster.lines(1).await_reply(line, "+OK");
+    }
+    wait_for_all(&cluster, "app pw", "OK");
+    // A node learns which scripts need other groups, so each request has a text of its own.
+    let mut texts = 0..;
+    let mut read = |keys: &str| {
+        let number = texts.next().unwrap();
+        format!(r#"EVAL_RO "return redis.call('GET', ARGV[1]) --{number}" 1 {keys}"#)
+    };
+    for node in cluster.nodes() {
+        cluster.lines(node).await_text("PREFIX OWNER b:", "other");
+        let mut client = client_of(&cluster, node, "app pw");
+        for (keys, reply) in [
+            ("a:k b:k", "$1|2"),
+            ("b:k a:k", "$1|1"),
+            ("a:k b:secret", "-NOPERM"),
+        ] {
+            let alone = client.call(&read(keys));
+            assert!(alone.starts_with(reply), "{node}, {keys}: {alone}");
+            for (other_step, its_reply) in [("STRLEN a:k", ":1"), ("SET a:k 1", "+OK")] {
+                client.run_all(&["MULTI", other_step, &read(keys)]);
+                let (replies, start) = (client.call("EXEC"), format!("*2|{its_reply}|{reply}"));
+                assert!(replies.starts_with(&start), "{node}, {keys}: {replies}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_queued_script_has_the_rights_that_its_user_has_at_exec() {
+    let cluster = start(Options::direct(4));
+    for (node, name) in cluster.nodes().zip(["EVAL", "EVAL_RO"].iter().cycle()) {
+        for (keys, start) in [("0", "*1|-NOPERM"), ("1", "-EXECABORT")] {
+            order(&cluster, node, "ACL SETUSER app on >pw allkeys +@all");
+            let mut client = client_of(&cluster, node, "app pw");
+            let script = format!(r#"{name} "return redis.call('GET', 'k')" {keys} k"#);
+            client.run_all(&["MULTI", &script]);
+            order(&cluster, node, "ACL SETUSER app resetkeys");
+            let reply = client.call("EXEC");
+            assert!(reply.starts_with(start), "{node}: {reply}");
+        }
+    }
+}

@@ -83,10 +83,7 @@ impl Gatherer<'_> {
             {
                 return None;
             }
-            let (command, request) = match scripts::needs_rights(caller, command) {
-                true => scripts::add_rights(caller, args, arguments),
-                false => (command, arguments.push(args.iter())),
-            };
+            let (command, request) = scripts::add_step(caller, (command, args), arguments);
             let database = caller.session.database;
             transaction.steps.push(TransactionStep::Command {
                 request,

@@ -25,7 +25,7 @@ mod transaction;
 pub(super) use comparison::confirm_libraries;
 pub(super) use functions::confirm_rerouted;
 pub(super) use questions::{listeners_of, may_ask, run_alone};
-pub(super) use rights::{add_rights, conclude, needs_rights};
+pub(super) use rights::{add_step, conclude, needs_rights};
 pub(super) use transaction::{prepare_transactions, share_changes};
 
 use std::cell::{Cell, RefCell};

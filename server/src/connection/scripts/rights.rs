@@ -1,7 +1,7 @@
 //! Scripts of users who may not do everything.
 //!
 //! Each replica checks the calls of such a script, so it goes to its group behind `_AS` and the rights
-//! of its user. The steps of a transaction are copied anyway, and get them then. A single command is
+//! of its user. The steps of a transaction get them at EXEC, as they may change until then. A single command is
 //! gathered as it is, and has a substitute only while its proposal is under way. A script that only
 //! reads goes behind `_AS_RO` if its group knows that, and so needs no entry.
 //!
@@ -35,12 +35,25 @@ pub(crate) fn needs_rights(caller: &Caller, command: CommandRef) -> bool {
 
 /// Appends a request to a buffer with the rights of its user, less the commands that this node has
 /// renamed. Returns the command and the index that it has there.
-pub(crate) fn add_rights(
+pub(super) fn add_rights(
     caller: &Caller,
     args: Args<'_>,
     to: &mut RequestBuf,
 ) -> (CommandRef, usize) {
     wrap(caller, b"_AS", args, to)
+}
+
+/// Appends a step of a transaction, with the rights of its user if it needs them.
+#[inline]
+pub(crate) fn add_step(
+    caller: &Caller,
+    (command, args): (CommandRef, Args<'_>),
+    to: &mut RequestBuf,
+) -> (CommandRef, usize) {
+    match needs_rights(caller, command) {
+        true => add_rights(caller, args, to),
+        false => (command, to.push(args.iter())),
+    }
 }
 
 fn wrap(

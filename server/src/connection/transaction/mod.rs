@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::routing::{Route, keyless_in_transaction};
 use bailiwick_cluster::transaction::locks_whole_groups;
-use bailiwick_frame::{Args, Encoder, ErrorCode, RequestBuf};
+use bailiwick_frame::{Args, Encoder, ErrorCode};
 use bailiwick_group::group::{Eviction, ROOT_GROUP};
 use bailiwick_group::proposal::{Item, ProposalOutcome, ProposalRequest, Target, Transaction};
 use bailiwick_keyspace::WatchState;
@@ -77,7 +77,7 @@ impl Transactions {
     }
 
     fn exec_queued(&mut self, caller: &mut Caller, cache: &mut CacheChecks) -> NodeOutcome {
-        let Some(queued) = caller.session.queued.take() else {
+        let Some(mut queued) = caller.session.queued.take() else {
             return Err(CommandError::text("ERR EXEC without MULTI"));
         };
         let watched = std::mem::take(&mut caller.session.watched);
@@ -87,20 +87,12 @@ impl Transactions {
             let text = "EXECABORT Transaction discarded because of previous errors.";
             return Err(CommandError::text(text));
         }
+        authorize(caller, &mut queued).map_err(|it| it.aborting_exec())?;
         let mut transaction = Box::new(Transaction {
             watched,
             arguments: queued.arguments,
             ..Transaction::default()
         });
-        // A wrapped script carries the user's rights, which are checked when it runs.
-        let is_public = |step: &&QueuedStep| !step.command.has(Flag::Internal);
-        for step in queued.steps.iter().filter(is_public) {
-            let args = transaction.arguments.get(step.request);
-            if let Some(denied) = caller.session.login.denies(step.command, args) {
-                // It was allowed when it was queued.
-                return Err(caller.deny(denied, step.command, args).aborting_exec());
-            }
-        }
         let only = target_of_transaction(caller, &transaction, &queued.steps)?;
         if let Some(busy) = only.and_then(|target| admission::busy_group(caller, target)) {
             return Err(busy.aborting_exec());
@@ -176,6 +168,30 @@ impl Transactions {
     }
 }
 
+/// Applies the rights that the user has now to the steps, which were allowed when they were queued.
+fn authorize(caller: &Caller, queued: &mut Queued) -> Outcome {
+    let mut has_rights_to_add = false;
+    for step in &queued.steps {
+        let args = queued.arguments.get(step.request);
+        if let Some(denied) = caller.session.login.denies(step.command, args) {
+            return Err(caller.deny(denied, step.command, args));
+        }
+        has_rights_to_add |= scripts::needs_rights(caller, step.command);
+    }
+    if has_rights_to_add {
+        let sent = std::mem::take(&mut queued.arguments);
+        for step in &mut queued.steps {
+            let request = (step.command, sent.get(step.request));
+            (step.command, step.request) =
+                scripts::add_step(caller, request, &mut queued.arguments);
+            if queued.arguments.bytes_len() > MAX_QUEUED_BYTES {
+                return Err(TOO_LARGE);
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Whether this is EXEC.
 pub(super) fn is_exec(command: CommandRef) -> bool {
     matches!(command.handler, Handler::Node(NodeCommand::Exec))
@@ -203,7 +219,7 @@ pub(super) fn discard(session: &mut Session) -> Outcome {
 /// Adds a request to the client's transaction, and confirms that.
 pub(super) fn queue(
     caller: &mut Caller,
-    mut command: CommandRef,
+    command: CommandRef,
     args: Args<'_>,
     out: &mut Vec<u8>,
 ) -> Outcome {
@@ -218,15 +234,6 @@ pub(super) fn queue(
         let shortage = group.map_or(Shortage::Memory, |it| it.shortage());
         return Err(shortage.error().clone());
     }
-    let mut wrapped = RequestBuf::default();
-    if scripts::needs_rights(caller, command) {
-        command = scripts::add_rights(caller, args, &mut wrapped).0;
-    }
-    let args = if wrapped.is_empty() {
-        args
-    } else {
-        wrapped.get(0)
-    };
     let (session, start) = (&mut caller.session, out.len());
     let queued = session.queued.as_mut().expect("a transaction has begun");
     let fits = queued.push(command, args, MAX_QUEUED_BYTES);
