@@ -360,6 +360,8 @@ fn whatever_only_removes_works_on_a_full_disk() {
         "XREADGROUP GROUP g c STREAMS x >",
         "JSON.SET j $ [[1,2],2,3]",
         "CF.ADD f a",
+        "RPUSH l a",
+        "ZADD z 1 a",
         "CONFIG SET disk-reserve 900000gb",
     ] {
         assert!(!client.call(line).starts_with('-'), "{line}");
@@ -374,9 +376,14 @@ fn whatever_only_removes_works_on_a_full_disk() {
         ("JSON.DEL j $[1]", ":1"),
         ("JSON.CLEAR j", ":1"),
         ("CF.DEL f a", ":1"),
+        ("BLPOP l 0", "*2|$1|l|$1|a"),
+        ("BLPOP l 0.01", "*-1"),
+        ("BZPOPMIN z 0", "*3|$1|z|$1|a|$1|1"),
     ] {
         assert_eq!(client.call(line), reply, "{line}");
     }
+    let refusal = client.call("BLMOVE l m LEFT LEFT 0");
+    assert!(refusal.starts_with("-MISCONF"), "{refusal}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! differ from then on. So the leader accepts nothing that it could not run itself: invalid
 //! proposals, from newer or faulty nodes, are refused, and their clients get an error.
 
+use bailiwick_frame::Args;
 use bailiwick_ids::{Feature, Level};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
@@ -18,8 +19,13 @@ use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag, ReplyTally, return
 /// # Errors
 /// Fails if it cannot. The text is an error for the clients.
 pub fn examine_proposal(proposal: &[u8], databases: usize, level: Level) -> Result<(), String> {
-    examine(proposal, usable_databases(databases, level), level, |_| {})
-        .map_err(|fault| format!("ERR the leader of the group cannot run this: {fault}"))
+    examine(
+        proposal,
+        usable_databases(databases, level),
+        level,
+        |_, _| {},
+    )
+    .map_err(|fault| format!("ERR the leader of the group cannot run this: {fault}"))
 }
 
 /// Returns a proxied proposal in which the writes are refused whose replies are certain to exceed the
@@ -88,21 +94,19 @@ pub(super) fn usable_databases(present: usize, level: Level) -> usize {
 /// malformed.
 #[must_use]
 pub fn is_of_clients(proposal: &[u8]) -> bool {
-    has_only(proposal, |command| !command.has(Flag::Internal))
+    has_only(proposal, |command, _| !command.has(Flag::Internal))
 }
 
 /// Whether all writes in this encoded proposal are removals. False if it is malformed.
 #[must_use]
 pub fn only_removes(proposal: &[u8]) -> bool {
-    has_only(proposal, |command| {
-        !command.is_write() || command.only_removes()
-    })
+    has_only(proposal, |command, args| !command.may_add(args))
 }
 
-fn has_only(proposal: &[u8], is_meant: impl Fn(CommandRef) -> bool) -> bool {
+fn has_only(proposal: &[u8], is_meant: impl Fn(CommandRef, Args<'_>) -> bool) -> bool {
     let mut all = true;
-    let examined = examine(proposal, usize::MAX, Level::CURRENT, |it| {
-        all &= is_meant(it)
+    let examined = examine(proposal, usize::MAX, Level::CURRENT, |it, args| {
+        all &= is_meant(it, args)
     });
     examined.is_ok() && all
 }
@@ -112,7 +116,7 @@ fn examine(
     proposal: &[u8],
     databases: usize,
     level: Level,
-    mut found: impl FnMut(CommandRef),
+    mut found: impl FnMut(CommandRef, Args<'_>),
 ) -> Result<(), Box<dyn std::error::Error>> {
     let (head, mut reader) = ItemReader::of_proposal(proposal)?;
     while let Some(item) = reader.next_item()? {
@@ -145,7 +149,7 @@ fn examine(
                 )
                 .into());
             }
-            found(command);
+            found(command, args);
         }
         reader.forget_args();
     }

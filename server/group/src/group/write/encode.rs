@@ -10,9 +10,9 @@ use crate::proposal::{Item, Proposal, ProposalRequest};
 #[inline(always)]
 pub(super) fn is_logged(asked: &ProposalRequest, at: usize, refusals: &Refusals) -> bool {
     match asked.items.get(at) {
-        Some(Item::Command { command, .. }) if command.is_write() => {
-            refusals.of(*command).is_none()
-        }
+        Some(Item::Command {
+            command, request, ..
+        }) if command.is_write() => refusals.of(*command, || asked.args(*request)).is_none(),
         Some(Item::Transaction(it)) if it.has_write() => refusals.of_transaction(it).is_none(),
         Some(Item::Expire(_)) => refusals.writes.is_none(),
         _ => at < asked.logs_reads_before && refusals.writes.is_none(),

@@ -1,9 +1,10 @@
 //! Decides which commands of a commit are refused, and why.
 
+use bailiwick_frame::Args;
 use bailiwick_replication::{Level, WalError};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Shortage};
 
-use crate::proposal::{Item, Proposal, Transaction, TransactionStep};
+use crate::proposal::{Item, Proposal, Transaction};
 
 /// The error for commands that the previous build could not replay.
 static TOO_NEW: CommandError = CommandError::text(
@@ -22,11 +23,12 @@ pub(crate) fn hindrance(error: &WalError) -> &'static str {
 /// Whether a proposal has a command or transaction that only removes data.
 pub(crate) fn has_removal(proposal: &Proposal) -> bool {
     proposal.request.items.iter().any(|item| match item {
-        Item::Command { command, .. } => command.only_removes(),
+        Item::Command {
+            command, request, ..
+        } => command.is_write() && !command.may_add(proposal.request.args(*request)),
         Item::Transaction(transaction) => {
             let mut commands = transaction.commands();
-            transaction.has_write()
-                && commands.all(|(command, ..)| !command.is_write() || command.only_removes())
+            transaction.has_write() && commands.all(|(command, _, args)| !command.may_add(args))
         }
         Item::Expire(_) => false,
     })
@@ -48,8 +50,13 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    pub(crate) fn of(&self, command: CommandRef) -> Option<&CommandError> {
-        if !command.is_write() || self.spares_removals && command.only_removes() {
+    #[inline]
+    pub(crate) fn of<'a>(
+        &self,
+        command: CommandRef,
+        args: impl FnOnce() -> Args<'a>,
+    ) -> Option<&CommandError> {
+        if !command.is_write() || self.spares_removals && !command.may_add(args()) {
             return None;
         }
         if self.above.is_some_and(|level| command.since() > level) {
@@ -62,9 +69,7 @@ impl Refusals {
     }
 
     pub(crate) fn of_transaction(&self, transaction: &Transaction) -> Option<&CommandError> {
-        transaction.steps.iter().find_map(|step| match step {
-            TransactionStep::Command { command, .. } => self.of(*command),
-            TransactionStep::Answered(_) => None,
-        })
+        let mut commands = transaction.commands();
+        commands.find_map(|(command, _, args)| self.of(command, || args))
     }
 }

@@ -226,7 +226,7 @@ impl<'a> ClientReplies<'a> {
                 database,
                 command,
             } => {
-                let refusal = self.refusals.of(*command);
+                let refusal = self.refusals.of(*command, || asked.args(*request));
                 let run = |out: &mut Encoder<'_>| match refusal {
                     Some(error) => refuse(error.clone(), out),
                     None => view.answer(command, *database, asked.args(*request), script, out),

@@ -63,7 +63,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         keys: Keys::None,
         summary: "Fetches the reply of a client that has waited.",
         syntax: "node incarnation number",
-        ..BLOCK.write(Change::Any, Returns::Delivered, Pages::None, look)
+        ..BLOCK.write(Change::Removes, Returns::Delivered, Pages::None, look)
     },
     Command {
         name: "_unblock",
@@ -72,7 +72,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         keys: Keys::None,
         summary: "Ends the waiting of a client.",
         syntax: "node incarnation number",
-        ..BLOCK.write(Change::Any, Returns::Delivered, Pages::None, unblock)
+        ..BLOCK.write(Change::Removes, Returns::Delivered, Pages::None, unblock)
     },
     Command {
         name: "_forsake",
@@ -81,7 +81,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         keys: Keys::None,
         summary: "Ends the waiting of all clients of a node that nobody hears of.",
         syntax: "node incarnation is-over",
-        ..BLOCK.write(Change::Any, Returns::Short, Pages::None, expire_node)
+        ..BLOCK.write(Change::Removes, Returns::Short, Pages::None, expire_node)
     },
 ];
 

@@ -9,6 +9,7 @@ use bailiwick_keyspace::Entry;
 
 use super::flags::ANYTIME;
 use super::key_uses::KeyUses;
+use super::registry::lookup_logged;
 use crate::commands::effects::EffectRule;
 use crate::commands::events::Event;
 use crate::commands::{
@@ -444,6 +445,16 @@ impl Command {
     #[must_use]
     pub fn only_removes(&self) -> bool {
         matches!(self.change, Change::Shrinks | Change::Removes)
+    }
+
+    /// Whether a request may store more than it removes. A wrapper does if its request does.
+    #[must_use]
+    pub fn may_add(&self, args: Args<'_>) -> bool {
+        if let Keys::Inner { at } = self.keys {
+            let request = args.from(at.into());
+            return lookup_logged(request).map_or(true, |it| it.may_add(request));
+        }
+        self.is_write() && !self.only_removes()
     }
 
     /// Whether the command may need more memory. The writes of a script are not known before it

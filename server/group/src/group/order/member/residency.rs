@@ -84,7 +84,7 @@ impl<'a> LogGuard<'a> {
         }
         // What is on these disks already may be read and removed. A decider also borrows.
         let borrows = CrossGroupStep::of(command) == Some(CrossGroupStep::Decide);
-        let adds = command.is_write() && (!command.only_removes() || borrows);
+        let adds = command.may_add(args) || command.is_write() && borrows;
         (command.keys.indexes(args)).find_map(|at| self.judge_key(args.arg(at), adds))
     }
 

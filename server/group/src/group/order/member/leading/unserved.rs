@@ -156,8 +156,8 @@ pub(super) fn substitute(
     }
     let proposal = allowed.as_deref().unwrap_or(&forwarded.proposal);
     let judge: &Judge<'_> = &|_, call| {
-        let (command, _) = call?;
-        (command.is_write() && !command.only_removes()).then(disk_full)
+        let (command, args) = call?;
+        command.may_add(args).then(disk_full)
     };
     withhold(proposal, judge).or(allowed)
 }
