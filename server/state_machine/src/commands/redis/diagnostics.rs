@@ -40,6 +40,20 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
 ];
 
+/// The tips of a report that clients get from each shard, and cannot merge.
+const REPORT_OF_SHARDS: &[&str] = &[
+    "nondeterministic_output",
+    "request_policy:all_shards",
+    "response_policy:special",
+];
+
+/// The same for each node.
+const REPORT_OF_NODES: &[&str] = &[
+    "nondeterministic_output",
+    "request_policy:all_nodes",
+    "response_policy:special",
+];
+
 const MEMORY_SUB: Family = Family {
     group: Group::Server,
     since: "4.0.0",
@@ -52,11 +66,7 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         name: "doctor",
         arity: 2,
         summary: "Says whether the memory figures look sound.",
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ],
+        tips: REPORT_OF_SHARDS,
         ..MEMORY_SUB.node(NodeCommand::MemoryDoctor)
     },
     MEMORY_SUB.help("4.0.0"),
@@ -64,11 +74,7 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         name: "malloc-stats",
         arity: 2,
         summary: "Shows the allocator's own figures.",
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ],
+        tips: REPORT_OF_SHARDS,
         ..MEMORY_SUB.node(NodeCommand::MemoryMallocStats)
     },
     Command {
@@ -83,11 +89,7 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         name: "stats",
         arity: 2,
         summary: "Lists memory figures.",
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ],
+        tips: REPORT_OF_SHARDS,
         ..MEMORY_SUB.node(NodeCommand::MemoryStats)
     },
     Command {
@@ -206,11 +208,7 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         name: "doctor",
         arity: 2,
         summary: "Says what the recorded delays may mean.",
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_nodes",
-            "response_policy:special",
-        ],
+        tips: REPORT_OF_NODES,
         ..LATENCY_SUB.node(NodeCommand::LatencyDoctor)
     },
     Command {
@@ -218,11 +216,7 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         arity: 3,
         summary: "Draws an event's delays.",
         syntax: "event",
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_nodes",
-            "response_policy:special",
-        ],
+        tips: REPORT_OF_NODES,
         ..LATENCY_SUB.node(NodeCommand::LatencyGraph)
     },
     LATENCY_SUB.help("2.8.13"),
@@ -233,11 +227,7 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of commands shown",
         summary: "Shows how commands' durations are distributed.",
         syntax: "[command [command ...]]",
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_nodes",
-            "response_policy:special",
-        ],
+        tips: REPORT_OF_NODES,
         ..LATENCY_SUB.node(NodeCommand::LatencyHistogram)
     },
     Command {
@@ -245,22 +235,14 @@ static LATENCY_SUBCOMMANDS: &[Command] = &[
         arity: 3,
         summary: "Lists the delays of an event.",
         syntax: "event",
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_nodes",
-            "response_policy:special",
-        ],
+        tips: REPORT_OF_NODES,
         ..LATENCY_SUB.node(NodeCommand::LatencyHistory)
     },
     Command {
         name: "latest",
         arity: 2,
         summary: "Shows the latest delay of each event.",
-        tips: &[
-            "nondeterministic_output",
-            "request_policy:all_nodes",
-            "response_policy:special",
-        ],
+        tips: REPORT_OF_NODES,
         ..LATENCY_SUB.node(NodeCommand::LatencyLatest)
     },
     Command {

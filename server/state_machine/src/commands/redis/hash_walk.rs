@@ -12,42 +12,39 @@ use super::hash::ROW;
 use crate::commands::flags::{READONLY, WALKS};
 use crate::commands::random::{self, SampleSize};
 use crate::commands::scan::{self, ScanOptions, Walk};
-use crate::commands::{Command, CommandError, Outcome, Pages, ReadContext, Returns, is_option};
+use crate::commands::{
+    Command, CommandError, Family, Outcome, Pages, ReadContext, Returns, is_option,
+};
 
 /// Maximum number of fields up to which iterating over all is faster than looking up each chosen
 /// one.
 const PASSED_OVER: usize = 1024;
 
+/// Replies with something of each field.
+const ALL_FIELDS: Family = Family {
+    arity: 2,
+    flags: READONLY | WALKS,
+    complexity: "O(N) where N is the number of fields",
+    syntax: "key",
+    tips: &["nondeterministic_output_order"],
+    ..ROW
+};
+
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "hgetall",
-        arity: 2,
-        flags: READONLY | WALKS,
-        complexity: "O(N) where N is the number of fields",
         summary: "Replies with all fields of a hash and their values.",
-        syntax: "key",
-        tips: &["nondeterministic_output_order"],
-        ..ROW.read(Returns::All, Pages::HASH_ALL, hgetall)
+        ..ALL_FIELDS.read(Returns::All, Pages::HASH_ALL, hgetall)
     },
     Command {
         name: "hkeys",
-        arity: 2,
-        flags: READONLY | WALKS,
-        complexity: "O(N) where N is the number of fields",
         summary: "Lists all fields of a hash.",
-        syntax: "key",
-        tips: &["nondeterministic_output_order"],
-        ..ROW.read(Returns::Part, Pages::HASH_ALL, hkeys)
+        ..ALL_FIELDS.read(Returns::Part, Pages::HASH_ALL, hkeys)
     },
     Command {
         name: "hvals",
-        arity: 2,
-        flags: READONLY | WALKS,
-        complexity: "O(N) where N is the number of fields",
         summary: "Lists the values of all fields of a hash.",
-        syntax: "key",
-        tips: &["nondeterministic_output_order"],
-        ..ROW.read(Returns::Whole, Pages::HASH_ALL, hvals)
+        ..ALL_FIELDS.read(Returns::Whole, Pages::HASH_ALL, hvals)
     },
     Command {
         name: "hscan",

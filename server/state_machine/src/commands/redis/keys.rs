@@ -19,64 +19,48 @@ const ROW: Family = Family {
     ..DEFAULT
 };
 
+/// Does the same to each of its keys, and counts those that exist.
+const COUNTING: Family = Family {
+    arity: -2,
+    keys: Keys::ALL,
+    complexity: "O(N) where N is the number of keys",
+    syntax: "key [key ...]",
+    fan_out: FanOut::Sum,
+    tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
+    split: Split::Sum,
+    ..ROW
+};
+
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "del",
-        arity: -2,
         flags: WRITE | REPEATABLE | OVERWRITES,
-        keys: Keys::ALL,
-        complexity: "O(N) where N is the number of keys",
         summary: "Removes keys and counts those that were there.",
-        syntax: "key [key ...]",
-        fan_out: FanOut::Sum,
         noop: Noop::if_absent(NoopReply::Zero),
-        tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::DELETE],
-        split: Split::Sum,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::Unread, del)
+        ..COUNTING.write(Change::Removes, Returns::Short, Pages::Unread, del)
     },
     Command {
         name: "unlink",
-        arity: -2,
         flags: WRITE | FAST | REPEATABLE | OVERWRITES,
-        keys: Keys::ALL,
         since: "4.0.0",
-        complexity: "O(N) where N is the number of keys",
         summary: "Removes keys like DEL, for clients that fear the cost of a large value.",
-        syntax: "key [key ...]",
-        fan_out: FanOut::Sum,
         noop: Noop::if_absent(NoopReply::Zero),
-        tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::DELETE],
-        split: Split::Sum,
-        ..ROW.write(Change::Removes, Returns::Short, Pages::Unread, del)
+        ..COUNTING.write(Change::Removes, Returns::Short, Pages::Unread, del)
     },
     Command {
         name: "exists",
-        arity: -2,
-        keys: Keys::ALL,
-        complexity: "O(N) where N is the number of keys",
         summary: "Counts which of the keys exist, a key named twice counting twice.",
-        syntax: "key [key ...]",
-        fan_out: FanOut::Sum,
-        tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::INSPECT],
-        split: Split::Sum,
-        ..ROW.read(Returns::Short, Pages::Unread, exists)
+        ..COUNTING.read(Returns::Short, Pages::Unread, exists)
     },
     Command {
         name: "touch",
-        arity: -2,
-        keys: Keys::ALL,
         since: "3.2.1",
-        complexity: "O(N) where N is the number of keys",
         summary: "Marks keys as just accessed and counts those that exist.",
-        syntax: "key [key ...]",
-        fan_out: FanOut::Sum,
-        tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         key_uses: &[key_uses::INSPECT],
-        split: Split::Sum,
-        ..ROW.read(Returns::Short, Pages::None, touch)
+        ..COUNTING.read(Returns::Short, Pages::None, touch)
     },
     Command {
         name: "type",
