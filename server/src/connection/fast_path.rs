@@ -49,7 +49,8 @@ pub(super) fn run(
 }
 
 /// Continues a run of reads, and returns its last command. `count` gets each request and its reply's size.
-#[inline(always)]
+// Behind the conditions of `run`, the compiler would take the loop for cold and inline nothing into it.
+#[inline(never)]
 fn read(
     caller: &Caller,
     pass: &mut Pass<'_>,

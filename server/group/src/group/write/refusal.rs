@@ -50,7 +50,7 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of<'a>(
         &self,
         command: CommandRef,
