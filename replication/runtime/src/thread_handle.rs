@@ -18,7 +18,13 @@ pub type ScopedJoinHandle<'scope, T> = ThreadHandle<thread::ScopedJoinHandle<'sc
 
 /// What the standard library's two types of handles have in common.
 pub trait Joinable {
+    /// What the thread returns.
     type Value;
+
+    /// Waits for the thread's end.
+    ///
+    /// # Errors
+    /// The thread has panicked.
     fn join(self) -> thread::Result<Self::Value>;
 }
 
