@@ -110,6 +110,18 @@ impl CausalClock {
         }
     }
 
+    /// The ticking moment minus the boot time.
+    #[must_use]
+    pub fn anchor_ms(&self) -> i64 {
+        self.anchor_us.load(Ordering::Relaxed) / 1000
+    }
+
+    /// Ticks on from the anchor of an earlier process, as if that had kept running.
+    pub fn resume(&self, anchor_ms: i64) {
+        self.is_ticking.store(true, Ordering::Relaxed);
+        self.hear(anchor_ms.saturating_add(self.boot_us() / 1000));
+    }
+
     /// Returns a moment before all entries that this node causes from now on. It includes those that
     /// the node has seen, except for their last millisecond in a long burst of calls: these
     /// must not drive the clock ahead of time.

@@ -1,7 +1,7 @@
 //! Backups across clock errors.
 
 use std::process::Command;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
@@ -280,6 +280,34 @@ fn the_files_of_groups_whose_clocks_disagree_keep_times_and_lifetimes() {
             );
         }
     }
+}
+
+#[test]
+fn a_time_in_a_downtime_has_the_last_write_although_the_moments_are_ahead() {
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    clock.set_ahead(DAY).unwrap();
+    let mut cluster = two_groups(&clock);
+    let client = &mut cluster.lines(1);
+    let setting = format!("CONFIG CLUSTER SET backup-to {target}");
+    for line in [setting.as_str(), "SET us:k v", "SET k early"] {
+        client.await_reply(line, "+OK");
+        await_moment(&[&target], &moment(client));
+    }
+    client.run_all(&["SET k last"]);
+    kill_both(&mut cluster);
+    let killed_ms = UNIX_EPOCH.elapsed().unwrap().as_millis();
+    std::thread::sleep(Duration::from_secs(2));
+    // The node that has led the moments ahead returns only after the other has uploaded.
+    cluster.restart(1).unwrap();
+    let client = &mut cluster.lines(1);
+    client.await_reply("SET k after", "+OK");
+    await_status(client, "ok");
+    cluster.restart(2).unwrap();
+    await_moment(&[&target], &moment(client));
+    let node = restored_node(&[&target, "--at", &(killed_ms + 1000).to_string()], 0);
+    assert_eq!(node.lines().call("GET k"), "$4|last");
 }
 
 #[test]

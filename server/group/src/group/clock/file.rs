@@ -6,16 +6,15 @@
 //! clock = anchor i64 | offset i64 | previous offset i64
 //! ```
 //!
-//! The file is not synced, since anchors mean nothing after a reboot. If it is missing or damaged,
-//! the node starts as it does after a reboot.
+//! The file is not synced. If it is missing or damaged, the node estimates its clocks.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use bailiwick_keyspace::ClockOffset;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
-use bailiwick_replication::steady_clock::{SteadyClock, boot_id, boot_ns};
-use bailiwick_replication::{DataDir, GroupId};
+use bailiwick_replication::steady_clock::{ClockReadings, STEP_MS, SteadyClock, boot_id, boot_ns};
+use bailiwick_replication::{CausalClock, DataDir, GroupId};
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -23,6 +22,8 @@ use super::{Guide, SET_MS};
 
 const NAME: &str = "clocks";
 const VERSION: u8 = 1;
+/// Stands for the causal clock while that is far ahead of a group. No group has this number.
+const MOMENTS: GroupId = GroupId(u32::MAX);
 
 /// The file `clocks` of a data directory.
 #[derive(Default)]
@@ -52,15 +53,19 @@ impl ClockFile {
         let (mut loaded, boot_id) = (self.0.lock(), boot_id().unwrap_or_default().into_bytes());
         let bytes = fs::read(data.path().join(NAME)).unwrap_or_default();
         let found = Content::decode(&bytes).ok();
-        match found.filter(|it| it.database == data.identity().hash_seed) {
-            Some(it)
-                if !boot_id.is_empty() && it.boot_id == boot_id && it.written_ns <= boot_ns() =>
-            {
+        if let Some(it) = found.filter(|it| it.database == data.identity().hash_seed) {
+            let is_of_this_boot =
+                !boot_id.is_empty() && it.boot_id == boot_id && it.written_ns <= boot_ns();
+            let rebooted_at_ms = (!is_of_this_boot).then(|| ClockReadings::now().booted_at_ms());
+            if let Some(anchor_ms) = it.anchor_of_moments(rebooted_at_ms) {
+                CausalClock::of_process().resume(anchor_ms);
+            }
+            if is_of_this_boot {
                 it.of_node.resume_in_process();
                 loaded.content = it;
+            } else {
+                loaded.of_earlier_boot = it.of_groups;
             }
-            Some(it) => loaded.of_earlier_boot = it.of_groups,
-            None => {}
         }
         loaded.content.boot_id = boot_id;
     }
@@ -85,12 +90,18 @@ impl ClockFile {
         let (content, database) = (&mut loaded.content, data.identity().hash_seed);
         is_due |= std::mem::replace(&mut content.database, database) != database;
         is_due |= update(&mut content.of_node, SteadyClock::of_process());
+        let mut note = |group, guide: Guide| match guide.is_aligned {
+            true => update(content.of_groups.entry(group).or_default(), guide.clock),
+            false => content.of_groups.remove(&group).is_some(),
+        };
+        let mut moments = Guide::default();
+        moments.clock.anchor_ms = CausalClock::of_process().anchor_ms();
         for (group, guide) in guides {
-            is_due |= match guide.is_aligned {
-                true => update(content.of_groups.entry(group).or_default(), guide.clock),
-                false => content.of_groups.remove(&group).is_some(),
-            };
+            let lead_ms = moments.clock.anchor_ms - guide.clock.anchor_ms;
+            moments.is_aligned |= guide.is_aligned && lead_ms > STEP_MS;
+            is_due |= note(group, guide);
         }
+        is_due |= note(MOMENTS, moments);
         if !is_due {
             return;
         }
@@ -117,6 +128,16 @@ fn update(saved: &mut SteadyClock, current: SteadyClock) -> bool {
 }
 
 impl Content {
+    /// The anchor with which moments include the downtime. Across a reboot, the wall clock measures
+    /// that, unless it was behind the moments: its correction would then drive them ahead for good.
+    fn anchor_of_moments(&self, rebooted_at_ms: Option<i64>) -> Option<i64> {
+        let anchor_ms = self.of_groups.get(&MOMENTS)?.anchor_ms;
+        let lead_ms = anchor_ms - (self.of_node.anchor_ms + self.of_node.offset_ms);
+        rebooted_at_ms.map_or(Some(anchor_ms), |it| {
+            (lead_ms <= STEP_MS).then_some(it + lead_ms)
+        })
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         put_bytes(&mut out, &self.boot_id);
@@ -169,6 +190,29 @@ fn take_clock(reader: &mut Reader<'_>) -> Result<SteadyClock, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn moments_include_a_reboot_unless_they_were_ahead_of_the_wall_clock() {
+        let clock = |anchor_ms, offset_ms| SteadyClock {
+            anchor_ms,
+            offset_ms,
+            previous_offset_ms: 0,
+        };
+        let mut content = Content {
+            of_node: clock(10_000, 40_000),
+            ..Content::default()
+        };
+        let anchors = |it: &Content| [None, Some(80_000)].map(|boot| it.anchor_of_moments(boot));
+        assert_eq!(anchors(&content), [None, None]);
+        for (saved, rebooted) in [
+            (45_000, Some(75_000)),
+            (50_003, Some(80_003)),
+            (51_000, None),
+        ] {
+            content.of_groups.insert(MOMENTS, clock(saved, 0));
+            assert_eq!(anchors(&content), [Some(saved), rebooted]);
+        }
+    }
 
     #[test]
     fn anchors_count_only_if_the_file_is_intact_and_of_this_boot_and_database() {
