@@ -23,16 +23,19 @@ const EXPIRY: Family = Family {
     effects: EffectRule::EXPIRY,
     ..DEFAULT
 };
+const SETTER: Family = Family {
+    arity: -3,
+    flags: WRITE | FAST,
+    key_uses: &[key_uses::UPDATE],
+    ..EXPIRY
+};
 
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "expire",
-        arity: -3,
-        flags: WRITE | FAST,
         summary: "Lets a key expire after a number of seconds.",
         syntax: "key seconds [NX | XX | GT | LT]",
-        key_uses: &[key_uses::UPDATE],
-        ..EXPIRY.write(
+        ..SETTER.write(
             Change::Any,
             Returns::Short,
             Pages::Unread,
@@ -41,13 +44,10 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "pexpire",
-        arity: -3,
-        flags: WRITE | FAST,
         since: "2.6.0",
         summary: "Lets a key expire after a number of milliseconds.",
         syntax: "key milliseconds [NX | XX | GT | LT]",
-        key_uses: &[key_uses::UPDATE],
-        ..EXPIRY.write(
+        ..SETTER.write(
             Change::Any,
             Returns::Short,
             Pages::Unread,
@@ -56,13 +56,10 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "expireat",
-        arity: -3,
-        flags: WRITE | FAST,
         since: "1.2.0",
         summary: "Lets a key expire at a Unix time in seconds.",
         syntax: "key unix-time-seconds [NX | XX | GT | LT]",
-        key_uses: &[key_uses::UPDATE],
-        ..EXPIRY.write(
+        ..SETTER.write(
             Change::Any,
             Returns::Short,
             Pages::Unread,
@@ -75,13 +72,10 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "pexpireat",
-        arity: -3,
-        flags: WRITE | FAST,
         since: "2.6.0",
         summary: "Lets a key expire at a Unix time in milliseconds.",
         syntax: "key unix-time-milliseconds [NX | XX | GT | LT]",
-        key_uses: &[key_uses::UPDATE],
-        ..EXPIRY.write(
+        ..SETTER.write(
             Change::Any,
             Returns::Short,
             Pages::Unread,

@@ -36,7 +36,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "json.arrpop",
-        arity: -2,
         summary: "Removes and returns an element of the arrays at a path.",
         syntax: "key [path [index]]",
         ..WRITES.write(Change::Shrinks, Returns::Part, Pages::JSON_POP, pop)

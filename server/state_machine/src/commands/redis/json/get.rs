@@ -15,7 +15,6 @@ use crate::commands::{
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "json.get",
-        arity: -2,
         summary: "Returns the values at paths of a document as JSON.",
         syntax: "key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]",
         ..READS.read(Returns::Part, Pages::JSON_PATHS, get)

@@ -14,23 +14,17 @@ use crate::commands::{
 pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "json.type",
-        arity: -2,
         summary: "Returns the types of the values at a path.",
-        syntax: "key [path]",
         ..READS.read(Returns::Short, Pages::JSON_START, type_of)
     },
     Command {
         name: "json.strlen",
-        arity: -2,
         summary: "Returns the lengths of the strings at a path, in bytes.",
-        syntax: "key [path]",
         ..READS.read(Returns::Short, Pages::JSON_START, strlen)
     },
     Command {
         name: "json.arrlen",
-        arity: -2,
         summary: "Returns the lengths of the arrays at a path.",
-        syntax: "key [path]",
         ..READS.read(Returns::Short, Pages::JSON_ENDS, arrlen)
     },
     Command {
@@ -42,28 +36,21 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "json.objlen",
-        arity: -2,
         summary: "Counts the members of the objects at a path.",
-        syntax: "key [path]",
         ..READS.read(Returns::Short, Pages::JSON_ENDS, objlen)
     },
     Command {
         name: "json.objkeys",
-        arity: -2,
         summary: "Returns the names in the objects at a path.",
-        syntax: "key [path]",
         ..READS.read(Returns::Part, Pages::JSON_NAMES, objkeys)
     },
     Command {
         name: "json.resp",
-        arity: -2,
         summary: "Returns the values at a path as nested replies.",
-        syntax: "key [path]",
         ..READS.read(Returns::Part, Pages::JSON_TEXT, resp)
     },
     Command {
         name: "json.debug",
-        arity: -2,
         summary: "Returns the memory of the values at a path.",
         syntax: "<MEMORY key [path] | HELP>",
         keys: Keys::Range {

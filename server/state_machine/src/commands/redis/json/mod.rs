@@ -29,6 +29,8 @@ use crate::commands::{
 };
 
 const READS: Family = Family {
+    arity: -2,
+    syntax: "key [path]",
     flags: READONLY | LEVEL_7,
     categories: Category::Json as u32,
     keys: Keys::FIRST,

@@ -45,9 +45,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "json.del",
-        arity: -2,
         summary: "Removes the values at a path.",
-        syntax: "key [path]",
         ..WRITES.write(
             Change::Removes,
             Returns::Short,
@@ -57,9 +55,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "json.forget",
-        arity: -2,
         summary: "Another name of JSON.DEL.",
-        syntax: "key [path]",
         event: Event::As("json.del"),
         ..WRITES.write(
             Change::Removes,
@@ -70,9 +66,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "json.clear",
-        arity: -2,
         summary: "Empties the containers at a path, and sets its numbers to 0.",
-        syntax: "key [path]",
         ..WRITES.write(Change::Shrinks, Returns::Short, Pages::JSON_ENDS, clear)
     },
 ];
