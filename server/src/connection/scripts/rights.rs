@@ -1,9 +1,10 @@
 //! Scripts of users who may not do everything.
 //!
-//! Each replica checks the calls of such a script, so it goes to its group behind `_AS` and the rights
-//! of its user. The steps of a transaction get them at EXEC, as they may change until then. A single command is
-//! gathered as it is, and has a substitute only while its proposal is under way. A script that only
-//! reads goes behind `_AS_RO` if its group knows that, and so needs no entry.
+//! Each replica checks the calls of such a script, so it goes to its group behind `_AS` and the
+//! rights of its user. The steps of a transaction get them at EXEC, as they may change until then.
+//! A single command is gathered as it is, and has a substitute only while its proposal is under
+//! way. A script that only reads goes behind `_AS_RO` if its group knows that, and so needs no
+//! entry.
 //!
 //! *Invariant: a script that needs rights runs nowhere without them.*
 
