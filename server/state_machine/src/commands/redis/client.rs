@@ -14,6 +14,7 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
 }];
 
 const CLIENT_SUB: Family = Family {
+    arity: 2,
     flags: UNSCRIPTED,
     categories: Category::Connection as u32,
     group: Group::Connection,
@@ -32,14 +33,12 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "getname",
-        arity: 2,
         since: "2.6.9",
         summary: "Tells the connection's name.",
         ..CLIENT_SUB.node(NodeCommand::ClientGetname)
     },
     Command {
         name: "getredir",
-        arity: 2,
         since: "6.0.0",
         summary: "Tells to which connection invalidations are redirected.",
         ..CLIENT_SUB.node(NodeCommand::ClientGetredir)
@@ -47,14 +46,12 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
     CLIENT_SUB.help("5.0.0"),
     Command {
         name: "id",
-        arity: 2,
         since: "5.0.0",
         summary: "Tells the connection's number.",
         ..CLIENT_SUB.node(NodeCommand::ClientId)
     },
     Command {
         name: "info",
-        arity: 2,
         since: "6.2.0",
         summary: "Describes this connection.",
         tips: &["nondeterministic_output"],
@@ -155,7 +152,6 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "trackinginfo",
-        arity: 2,
         since: "6.2.0",
         summary: "Tells how the connection is told of changed keys.",
         ..CLIENT_SUB.node(NodeCommand::ClientTrackinginfo)
@@ -172,7 +168,6 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "unpause",
-        arity: 2,
         flags: ADMIN,
         since: "6.2.0",
         complexity: "O(N) where N is the number of held connections",

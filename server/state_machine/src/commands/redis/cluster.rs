@@ -55,6 +55,7 @@ const REFUSED: Family = Family {
     group: Group::Cluster,
     summary: "Refused: slots follow from prefixes, and nodes are members of groups.",
     parent: "cluster",
+    since: "3.0.0",
     ..DEFAULT
 };
 
@@ -65,9 +66,11 @@ const CHANGES_NODES: Family = Family {
 };
 
 const CLUSTER_SUB: Family = Family {
+    arity: 2,
     flags: ANYTIME,
     group: Group::Cluster,
     parent: "cluster",
+    since: "3.0.0",
     ..DEFAULT
 };
 
@@ -75,7 +78,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "addslots",
         arity: -3,
-        since: "3.0.0",
         syntax: "slot [slot ...]",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
@@ -89,7 +91,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "bumpepoch",
         arity: 2,
-        since: "3.0.0",
         tips: &["nondeterministic_output"],
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
@@ -97,7 +98,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "count-failure-reports",
         arity: 3,
         flags: Flag::Admin as u64 | STALE,
-        since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Counts the reports that a node has failed: none, because each node sees its own links.",
         syntax: "node-id",
@@ -108,7 +108,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "countkeysinslot",
         arity: 3,
         flags: STALE,
-        since: "3.0.0",
         complexity: "O(N) where N is the number of keys of the groups that this node leads",
         summary: "Counts the keys of a slot in the groups that this node leads.",
         syntax: "slot",
@@ -117,7 +116,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "delslots",
         arity: -3,
-        since: "3.0.0",
         syntax: "slot [slot ...]",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
@@ -140,20 +138,17 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "failover",
         arity: -2,
-        since: "3.0.0",
         syntax: "[FORCE | TAKEOVER]",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "flushslots",
         arity: 2,
-        since: "3.0.0",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "forget",
         arity: -3,
-        since: "3.0.0",
         summary: "Removes a node that holds nothing from the cluster, for good.",
         syntax: "node-id [ERASED]",
         ..CHANGES_NODES.node(NodeCommand::ClusterForget)
@@ -170,7 +165,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "getkeysinslot",
         arity: 4,
         flags: STALE,
-        since: "3.0.0",
         complexity: "O(N) where N is the number of keys of the groups that this node leads",
         summary: "Lists keys of a slot in the groups that this node leads.",
         syntax: "slot count",
@@ -180,8 +174,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     CLUSTER_SUB.help("5.0.0"),
     Command {
         name: "info",
-        arity: 2,
-        since: "3.0.0",
         complexity: "O(N) where N is the number of groups",
         summary: "Reports how many slots and nodes there are, and how many of them can be reached.",
         tips: &["nondeterministic_output"],
@@ -190,7 +182,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "keyslot",
         arity: 3,
-        since: "3.0.0",
         complexity: "O(N) where N is the length of the key",
         summary: "Tells the slot of a key.",
         syntax: "key",
@@ -198,7 +189,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "links",
-        arity: 2,
         since: "7.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows the state and the counters of the link to each other node.",
@@ -208,14 +198,12 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "meet",
         arity: -4,
-        since: "3.0.0",
         syntax: "ip port [cluster-bus-port]",
         summary: "Brings this node and another into one cluster; one of them must be empty and alone.",
         ..CHANGES_NODES.node(NodeCommand::ClusterMeet)
     },
     Command {
         name: "members",
-        arity: 2,
         since: SINCE,
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows what nodes say of themselves, and whether they seem to be there.",
@@ -223,14 +211,11 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "myid",
-        arity: 2,
-        since: "3.0.0",
         summary: "Tells the name of this node.",
         ..CLUSTER_SUB.node(NodeCommand::ClusterMyid)
     },
     Command {
         name: "myshardid",
-        arity: 2,
         since: "7.2.0",
         summary: "Tells the name of the group whose slots this node serves or copies.",
         tips: &["nondeterministic_output"],
@@ -238,8 +223,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "nodes",
-        arity: 2,
-        since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Lists the nodes with their roles and slots.",
         tips: &["nondeterministic_output"],
@@ -270,21 +253,18 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "replicate",
         arity: 3,
-        since: "3.0.0",
         syntax: "node-id",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "reset",
         arity: -2,
-        since: "3.0.0",
         flags: REFUSED.flags | NOSCRIPT,
         syntax: "[HARD | SOFT]",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "ring",
-        arity: 2,
         since: SINCE,
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Shows the ring of nodes, and this node's neighbours on it.",
@@ -293,26 +273,22 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "saveconfig",
         arity: 2,
-        since: "3.0.0",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "set-config-epoch",
         arity: 3,
-        since: "3.0.0",
         syntax: "config-epoch",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "setslot",
         arity: -4,
-        since: "3.0.0",
         syntax: "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE>",
         ..REFUSED.node(NodeCommand::ClusterRefused)
     },
     Command {
         name: "shards",
-        arity: 2,
         since: "7.0.0",
         complexity: "O(N) where N is the number of groups",
         summary: "Lists the groups with their slots and members.",
@@ -323,7 +299,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "slaves",
         arity: 3,
         flags: Flag::Admin as u64 | ANYTIME,
-        since: "3.0.0",
         complexity: "O(N) where N is the number of nodes of the cluster",
         summary: "Lists the nodes that keep copies for a node.",
         syntax: "node-id",
@@ -342,8 +317,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "slots",
-        arity: 2,
-        since: "3.0.0",
         complexity: "O(N) where N is the number of slot ranges",
         summary: "Lists the ranges of slots with the nodes that serve them.",
         tips: &["nondeterministic_output"],
@@ -351,7 +324,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "status",
-        arity: 2,
         // It waits for other nodes, which a transaction must not, and which holds nobody up.
         flags: NOSCRIPT | NO_MULTI | Flag::SkipSlowlog as u64 | LEVEL_7 | ANYTIME,
         // It shows what INFO shows.
@@ -364,7 +336,6 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "transactions",
-        arity: 2,
         flags: CHANGES_GROUP | Flag::SkipSlowlog as u64 | LEVEL_7,
         since: "0.2.0",
         complexity: "O(N) where N is the number of groups and of their transactions",

@@ -8,6 +8,7 @@ use crate::commands::{Category, Command, DEFAULT, Family, Group, NodeCommand};
 
 const ROW: Family = Family {
     categories: Category::Connection as u32,
+    group: Group::Connection,
     ..DEFAULT
 };
 
@@ -16,7 +17,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "ping",
         arity: -1,
         flags: FAST,
-        group: Group::Connection,
         summary: "Answers, to show that the server is there.",
         syntax: "[message]",
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -26,7 +26,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "echo",
         arity: 2,
         flags: FAST | ANYTIME,
-        group: Group::Connection,
         summary: "Sends the message back.",
         syntax: "message",
         ..ROW.node(NodeCommand::Echo)
@@ -35,7 +34,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "hello",
         arity: -1,
         flags: FAST | NO_AUTH | ALLOW_BUSY | UNSCRIPTED,
-        group: Group::Connection,
         since: "6.0.0",
         summary: "Chooses the protocol version, and may authenticate and name the connection.",
         syntax: "[protover [AUTH username password] [SETNAME clientname]]",
@@ -45,7 +43,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "auth",
         arity: -2,
         flags: FAST | NO_AUTH | ALLOW_BUSY | UNSCRIPTED,
-        group: Group::Connection,
         complexity: "O(N) where N is the number of the user's passwords",
         summary: "Authenticates the connection.",
         syntax: "[username] password",
@@ -55,7 +52,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "select",
         arity: 2,
         flags: FAST | ANYTIME,
-        group: Group::Connection,
         summary: "Chooses the database of the connection.",
         syntax: "index",
         ..ROW.node(NodeCommand::Select)
@@ -64,14 +60,12 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "quit",
         arity: -1,
         flags: FAST | NO_AUTH | ALLOW_BUSY | UNSCRIPTED,
-        group: Group::Connection,
         summary: "Closes the connection.",
         ..ROW.node(NodeCommand::Quit)
     },
     Command {
         name: "reset",
         flags: FAST | NO_AUTH | ALLOW_BUSY | UNSCRIPTED,
-        group: Group::Connection,
         since: "6.2.0",
         summary: "Brings the connection back to the state in which it began.",
         ..ROW.node(NodeCommand::Reset)

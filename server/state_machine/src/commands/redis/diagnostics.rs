@@ -55,6 +55,7 @@ const REPORT_OF_NODES: &[&str] = &[
 ];
 
 const MEMORY_SUB: Family = Family {
+    arity: 2,
     group: Group::Server,
     since: "4.0.0",
     parent: "memory",
@@ -64,7 +65,6 @@ const MEMORY_SUB: Family = Family {
 static MEMORY_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "doctor",
-        arity: 2,
         summary: "Says whether the memory figures look sound.",
         tips: REPORT_OF_SHARDS,
         ..MEMORY_SUB.node(NodeCommand::MemoryDoctor)
@@ -72,14 +72,12 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
     MEMORY_SUB.help("4.0.0"),
     Command {
         name: "malloc-stats",
-        arity: 2,
         summary: "Shows the allocator's own figures.",
         tips: REPORT_OF_SHARDS,
         ..MEMORY_SUB.node(NodeCommand::MemoryMallocStats)
     },
     Command {
         name: "purge",
-        arity: 2,
         complexity: "Depends on the allocator",
         summary: "Asks the allocator to give memory back.",
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -87,7 +85,6 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "stats",
-        arity: 2,
         summary: "Lists memory figures.",
         tips: REPORT_OF_SHARDS,
         ..MEMORY_SUB.node(NodeCommand::MemoryStats)
@@ -149,6 +146,7 @@ static SLOWLOG_SUBCOMMANDS: &[Command] = &[
 ];
 
 const HOTKEYS_SUB: Family = Family {
+    arity: 2,
     flags: Flag::Admin as u64 | NOSCRIPT,
     group: Group::Server,
     since: "8.6.0",
@@ -159,7 +157,6 @@ const HOTKEYS_SUB: Family = Family {
 static HOTKEYS_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "get",
-        arity: 2,
         summary: "Shows the hottest keys, and the totals.",
         complexity: "O(K) where K is the number of keys shown",
         tips: &[
@@ -172,7 +169,6 @@ static HOTKEYS_SUBCOMMANDS: &[Command] = &[
     HOTKEYS_SUB.help("8.6.1"),
     Command {
         name: "reset",
-        arity: 2,
         summary: "Drops the counts, after they were stopped.",
         tips: &["request_policy:special"],
         ..HOTKEYS_SUB.node(NodeCommand::HotkeysReset)
@@ -188,7 +184,6 @@ static HOTKEYS_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "stop",
-        arity: 2,
         summary: "Ends the counting, and keeps the counts.",
         tips: &["request_policy:special"],
         ..HOTKEYS_SUB.node(NodeCommand::HotkeysStop)

@@ -34,6 +34,7 @@ const COMMAND_SUB: Family = Family {
     categories: Category::Connection as u32,
     group: Group::Server,
     parent: "command",
+    since: "2.8.13",
     ..DEFAULT
 };
 
@@ -41,7 +42,6 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "count",
         arity: 2,
-        since: "2.8.13",
         summary: "Counts the commands.",
         ..COMMAND_SUB.node(NodeCommand::CommandCount)
     },
@@ -58,7 +58,6 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "getkeys",
         arity: -4,
-        since: "2.8.13",
         complexity: "O(N) where N is the number of arguments",
         summary: "Finds the keys in a command with its arguments.",
         syntax: "command arg [arg ...]",
@@ -77,7 +76,6 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "info",
         arity: -2,
-        since: "2.8.13",
         complexity: "O(N) where N is the number of commands asked for",
         summary: "Describes the named commands, or all.",
         syntax: "[command-name [command-name ...]]",

@@ -27,6 +27,7 @@ const PUSH: Family = Family {
     flags: WRITE | DENYOOM | FAST | REPEATABLE,
     complexity: "O(N), N being the number of elements pushed.",
     syntax: "key element [element ...]",
+    key_uses: &[key_uses::EXTEND],
     ..ROW
 };
 
@@ -43,20 +44,17 @@ pub(crate) static COMMANDS: &[Command] = &[
     Command {
         name: "lpush",
         summary: "Puts elements at the left end of a list, one after the other.",
-        key_uses: &[key_uses::EXTEND],
         ..PUSH.write(Change::Pushes, Returns::Short, Pages::None, lpush)
     },
     Command {
         name: "rpush",
         summary: "Puts elements at the right end of a list, one after the other.",
-        key_uses: &[key_uses::EXTEND],
         ..PUSH.write(Change::Pushes, Returns::Short, Pages::None, rpush)
     },
     Command {
         name: "lpushx",
         since: "2.2.0",
         summary: "Puts elements at the left end of a list if there is one.",
-        key_uses: &[key_uses::EXTEND],
         event: Event::As("lpush"),
         ..PUSH.write(Change::Any, Returns::Short, Pages::None, lpushx)
     },
@@ -64,7 +62,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         name: "rpushx",
         since: "2.2.0",
         summary: "Puts elements at the right end of a list if there is one.",
-        key_uses: &[key_uses::EXTEND],
         event: Event::As("rpush"),
         ..PUSH.write(Change::Any, Returns::Short, Pages::None, rpushx)
     },

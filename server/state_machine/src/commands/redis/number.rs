@@ -16,6 +16,7 @@ const ROW: Family = Family {
     categories: Category::String as u32,
     keys: Keys::FIRST,
     group: Group::String,
+    event: Event::InPlace("incrby"),
     ..DEFAULT
 };
 
@@ -27,7 +28,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: ROW.flags | REPEATABLE,
         summary: "Adds one to an integer, an absent key counting as 0.",
         syntax: "key",
-        event: Event::InPlace("incrby"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, incr)
     },
     Command {
@@ -36,7 +36,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: ROW.flags | REPEATABLE,
         summary: "Subtracts one from an integer, an absent key counting as 0.",
         syntax: "key",
-        event: Event::InPlace("incrby"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, decr)
     },
     Command {
@@ -45,7 +44,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: ROW.flags | REPEATABLE,
         summary: "Adds to an integer, an absent key counting as 0.",
         syntax: "key increment",
-        event: Event::InPlace("incrby"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, incrby)
     },
     Command {
@@ -54,7 +52,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         flags: ROW.flags | REPEATABLE,
         summary: "Subtracts from an integer, an absent key counting as 0.",
         syntax: "key decrement",
-        event: Event::InPlace("incrby"),
         ..ROW.write(Change::Any, Returns::Short, Pages::None, decrby)
     },
     Command {

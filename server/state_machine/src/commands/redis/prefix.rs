@@ -17,6 +17,7 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
 
 /// Common fields of all subcommands.
 const SUB: Family = Family {
+    arity: 3,
     flags: ANYTIME,
     group: Group::Cluster,
     since: SINCE,
@@ -37,7 +38,6 @@ static SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "check",
-        arity: 3,
         flags: CHANGES_GROUP | LEVEL_7,
         complexity: "O(N) where N is the number of nodes",
         summary: "Lists the nodes that hold keys of a prefix, or may still have them in old files.",
@@ -73,7 +73,6 @@ static SUBCOMMANDS: &[Command] = &[
     SUB.help(SINCE),
     Command {
         name: "info",
-        arity: 3,
         complexity: "O(N) where N is the number of prefixes directly below it",
         summary: "Reports on a prefix: owner, parent, children, size, and how far a move is.",
         syntax: "prefix",
@@ -102,7 +101,6 @@ static SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "owner",
-        arity: 3,
         summary: "Tells which prefix decides about a key, and which group owns it.",
         syntax: "name",
         tips: &["nondeterministic_output"],
@@ -120,7 +118,6 @@ static SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "purge",
-        arity: 3,
         flags: CHANGES_GROUP | LEVEL_7,
         complexity: "O(N) where N is the number of keys in the cluster",
         summary: "Removes what old files of all nodes still have of moved or deleted keys.",

@@ -106,6 +106,7 @@ pub(crate) static COMMANDS: &[Command] = &[
 ];
 
 const SUB: Family = Family {
+    arity: -2,
     flags: PUBSUB,
     group: Group::Pubsub,
     since: "2.8.0",
@@ -116,7 +117,6 @@ const SUB: Family = Family {
 static SUBCOMMANDS: &[Command] = &[
     Command {
         name: "channels",
-        arity: -2,
         complexity: "O(N) where N is the number of channels",
         summary: "Lists the channels that have subscribers.",
         syntax: "[pattern]",
@@ -131,7 +131,6 @@ static SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "numsub",
-        arity: -2,
         complexity: "O(N) where N is the number of channels",
         summary: "Counts the subscribers of channels.",
         syntax: "[channel [channel ...]]",
@@ -139,7 +138,6 @@ static SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "shardchannels",
-        arity: -2,
         since: "7.0.0",
         complexity: "O(N) where N is the number of channels",
         summary: "Lists the shard channels that have subscribers.",
@@ -148,7 +146,6 @@ static SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "shardnumsub",
-        arity: -2,
         since: "7.0.0",
         complexity: "O(N) where N is the number of channels",
         summary: "Counts the subscribers of shard channels.",

@@ -14,6 +14,7 @@ use crate::commands::{
 };
 
 const ROW: Family = Family {
+    arity: 4,
     categories: Category::String as u32,
     keys: Keys::FIRST,
     group: Group::String,
@@ -45,7 +46,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "setrange",
-        arity: 4,
         flags: WRITE | DENYOOM | REPEATABLE | CLAIMS,
         since: "2.2.0",
         complexity: "O(M), M being the length of the value, plus zeros that have to be filled in.",
@@ -56,7 +56,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "getrange",
-        arity: 4,
         flags: READONLY,
         since: "2.4.0",
         complexity: "O(N), N being the length of the reply.",
@@ -66,7 +65,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "substr",
-        arity: 4,
         flags: READONLY,
         complexity: "O(N), N being the length of the reply.",
         summary: "The former name of GETRANGE.",

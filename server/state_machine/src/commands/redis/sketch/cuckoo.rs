@@ -17,6 +17,7 @@ use crate::commands::{
 const NOT_CREATED: &str = "ERR Could not create filter";
 
 const READING: Family = Family {
+    arity: 3,
     flags: READONLY | FAST | LEVEL_7,
     categories: Category::Cuckoo as u32,
     group: Group::Cuckoo,
@@ -38,7 +39,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "cf.add",
-        arity: 3,
         complexity: "O(T+I) for T tables and I iterations",
         summary: "Adds an item to a cuckoo filter, which is created if necessary.",
         syntax: "key item",
@@ -46,7 +46,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "cf.addnx",
-        arity: 3,
         complexity: "O(T+I) for T tables and I iterations",
         summary: "Adds an item to a cuckoo filter unless it may be there.",
         syntax: "key item",
@@ -80,7 +79,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "cf.del",
-        arity: 3,
         flags: WRITE | FAST | LEVEL_7,
         complexity: "O(T) for T tables, amortized",
         summary: "Removes an item from a cuckoo filter once.",
@@ -98,7 +96,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "cf.exists",
-        arity: 3,
         complexity: "O(T) for T tables",
         summary: "Tells whether an item may be in a cuckoo filter.",
         syntax: "key item",
@@ -114,7 +111,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "cf.count",
-        arity: 3,
         complexity: "O(T) for T tables",
         summary: "Tells how often an item is in a cuckoo filter at most.",
         syntax: "key item",
@@ -136,7 +132,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "cf.scandump",
-        arity: 3,
         complexity: "O(N) for a chunk of N bytes",
         summary: "Returns the next chunk of a cuckoo filter.",
         syntax: "key iterator",

@@ -20,6 +20,7 @@ const OVERFLOW: &str = "ERR T-Digest: overflow detected";
 const ESTIMATE_COST: &str = "O((C+N)*log(C)) for compression C and N arguments";
 
 const READING: Family = Family {
+    arity: -3,
     flags: READONLY | FAST | LEVEL_7,
     categories: Category::TDigest as u32,
     group: Group::TDigest,
@@ -41,7 +42,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "tdigest.add",
-        arity: -3,
         complexity: "O(N*log(C)) for compression C and N values, amortized",
         summary: "Adds observations to a t-digest.",
         syntax: "key value [value ...]",
@@ -82,7 +82,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "tdigest.quantile",
-        arity: -3,
         complexity: ESTIMATE_COST,
         summary: "Estimates the values below which fractions of the observations lie.",
         syntax: "key quantile [quantile ...]",
@@ -90,7 +89,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "tdigest.cdf",
-        arity: -3,
         complexity: ESTIMATE_COST,
         summary: "Estimates the fractions of the observations that lie below values.",
         syntax: "key value [value ...]",
@@ -98,7 +96,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "tdigest.rank",
-        arity: -3,
         complexity: ESTIMATE_COST,
         summary: "Estimates how many observations lie below values.",
         syntax: "key value [value ...]",
@@ -110,7 +107,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "tdigest.revrank",
-        arity: -3,
         complexity: ESTIMATE_COST,
         summary: "Estimates how many observations lie above values.",
         syntax: "key value [value ...]",
@@ -118,7 +114,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "tdigest.byrank",
-        arity: -3,
         complexity: ESTIMATE_COST,
         summary: "Estimates the observations at ranks, counted from the lowest.",
         syntax: "key rank [rank ...]",
@@ -130,7 +125,6 @@ pub(crate) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "tdigest.byrevrank",
-        arity: -3,
         complexity: ESTIMATE_COST,
         summary: "Estimates the observations at ranks, counted from the highest.",
         syntax: "key rank [rank ...]",

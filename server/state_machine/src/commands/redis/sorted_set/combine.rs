@@ -44,6 +44,7 @@ const STORING: Family = Family {
     since: "2.0.0",
     split: Split::Never,
     effects: EffectRule::FIRST_VALUE,
+    key_uses: &[key_uses::OVERWRITE, key_uses::READ],
     ..ROW
 };
 
@@ -85,7 +86,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Stores the members of any of several sorted sets.",
         syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
                  [AGGREGATE <SUM | MIN | MAX | COUNT>]",
-        key_uses: &[key_uses::OVERWRITE, key_uses::READ],
         ..STORING.write(Change::Any, Returns::Short, Pages::Union(2), zunionstore)
     },
     Command {
@@ -94,7 +94,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         summary: "Stores the members that all of several sorted sets have.",
         syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] \
                  [AGGREGATE <SUM | MIN | MAX | COUNT>]",
-        key_uses: &[key_uses::OVERWRITE, key_uses::READ],
         ..STORING.write(
             Change::Any,
             Returns::Short,
@@ -108,7 +107,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         complexity: DIFF_COST,
         summary: "Stores the members of a sorted set that no other has.",
         syntax: "destination numkeys key [key ...]",
-        key_uses: &[key_uses::OVERWRITE, key_uses::READ],
         ..STORING.write(
             Change::Any,
             Returns::Short,

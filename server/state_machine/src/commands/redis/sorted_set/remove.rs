@@ -26,6 +26,7 @@ const REMOVAL: Family = Family {
     arity: 4,
     flags: WRITE | REPEATABLE,
     complexity: LOG_N_M,
+    key_uses: &[key_uses::TRIM],
     ..ROW
 };
 
@@ -44,7 +45,6 @@ pub(crate) static COMMANDS: &[Command] = &[
             },
             reply: NoopReply::Zero,
         }),
-        key_uses: &[key_uses::TRIM],
         ..REMOVAL.write(Change::Shrinks, Returns::Short, Pages::ZSET_REMOVE, zrem)
     },
     Command {
@@ -52,7 +52,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.8.9",
         summary: "Removes the members between two members, where all scores are equal.",
         syntax: "key min max",
-        key_uses: &[key_uses::TRIM],
         ..REMOVAL.write(
             Change::Shrinks,
             Returns::Short,
@@ -65,7 +64,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "2.0.0",
         summary: "Removes the members in a range of ranks.",
         syntax: "key start stop",
-        key_uses: &[key_uses::TRIM],
         ..REMOVAL.write(
             Change::Shrinks,
             Returns::Short,
@@ -78,7 +76,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Removes the members between two scores.",
         syntax: "key min max",
-        key_uses: &[key_uses::TRIM],
         ..REMOVAL.write(
             Change::Shrinks,
             Returns::Short,
