@@ -163,6 +163,9 @@ pub(super) struct Coordinator<'a, G> {
     doublings: u32,
     /// Only for the next attempt, since an older time bounds the delay of loans less tightly.
     decider_time: Option<(GroupId, i64)>,
+    /// A decider that has found its loans late. Each further attempt brings that group's time, or the
+    /// transaction would need two in a row without a conflict.
+    late_decider: Option<GroupId>,
     extra_time: ExtraTime,
     lost_groups: LostGroups,
     backoff: Backoff,
@@ -255,6 +258,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             reserved: BTreeSet::new(),
             doublings: 0,
             decider_time: None,
+            late_decider: None,
             lost_groups: LostGroups::default(),
             backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
         }
@@ -420,8 +424,10 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             return Ok(self.note_rehearsal(end, outline));
         }
         self.effort.attempts += 1;
-        self.decider_time = None;
-        if attempt.expects_late_loans() && !self.effort.is_snapshot {
+        let lacks_time = self.decider_time.take().is_none()
+            && self.late_decider == Some(plan.decider.group)
+            && !request.is_batch;
+        if (lacks_time || attempt.expects_late_loans()) && !self.effort.is_snapshot {
             match Box::pin(attempt.ask_decider_time()).await {
                 Ok(time_ms) => attempt.decider_time = Some((plan.decider.group, time_ms)),
                 Err(setback) => return Ok(AttemptEnd::SetBack(vec![undecided(setback)], outline)),
@@ -612,7 +618,11 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 // The predictor has dealt with these.
                 Setback::Large(_) | Setback::Mismatch { .. } | Setback::Undone { .. } => {}
                 Setback::TooLarge(group) => large.push(group),
-                Setback::UnknownDelay(group, time_ms) => self.decider_time = Some((group, time_ms)),
+                Setback::UnknownDelay(group, time_ms) => {
+                    (self.decider_time, self.late_decider) = (Some((group, time_ms)), Some(group));
+                    // Reservations have to last from one such slow attempt to the next.
+                    self.doublings = self.doublings.max(1);
+                }
                 // A healthy group's answer is lost, too, if this node catches up from a checkpoint.
                 Setback::Failed(group, unprepared) => {
                     self.lost_groups.note_silence(group);

@@ -59,6 +59,8 @@ struct InstantGroups {
     effort: Cell<Effort>,
     /// What another node sends during the waits for its locks, in reverse order.
     rival_commands: RefCell<Vec<Option<RequestBuf>>>,
+    /// What another node sends to a group ahead of this one's command with that index in `events`.
+    intrusion: RefCell<Option<(usize, RequestBuf)>>,
     /// The prefix of a group that seems lost, and of one that is.
     suspected: Option<&'static str>,
     down: Option<&'static str>,
@@ -141,6 +143,7 @@ impl InstantGroups {
             bytes: Cell::new(0),
             effort: Cell::default(),
             rival_commands: RefCell::default(),
+            intrusion: RefCell::default(),
             suspected: None,
             down: None,
             events: RefCell::default(),
@@ -195,7 +198,11 @@ impl GroupAccess for InstantGroups {
     type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
 
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
-        let at = group.0 as usize - 1;
+        let (at, index) = (group.0 as usize - 1, self.events.borrow().len());
+        let intrusion = self.intrusion.borrow_mut().take_if(|it| it.0 == index);
+        if let Some((_, words)) = intrusion {
+            drop(self.send(group, &words));
+        }
         let event = format!("{} {}", words.get(0).arg(0).escape_ascii(), PLACES[at].0);
         self.events.borrow_mut().push(event);
         if self.down == Some(PLACES[at].0) {

@@ -11,6 +11,12 @@ const WRITE: &str = "MSET here:a 1 near:a 2";
 
 /// Has an older transaction lock or reserve `near:a` for ten waits.
 fn add_rival(groups: &InstantGroups, command: PartCommand) {
+    drop(groups.send(NEAR, &rival(groups, command)));
+    groups.entries.set(0);
+}
+
+/// Returns the command with which it does that, and schedules its release.
+fn rival(groups: &InstantGroups, command: PartCommand) -> RequestBuf {
     let id = TransactionId {
         node: 2,
         ..groups.next_id()
@@ -22,15 +28,13 @@ fn add_rival(groups: &InstantGroups, command: PartCommand) {
     let part = TransactionPart {
         id,
         priority,
-        patience_ms: 1000,
+        patience_ms: 600_000,
         ..TransactionPart::default()
     };
-    let keys = std::iter::once(&b"near:a"[..]);
-    drop(groups.send(NEAR, &part_command(command, &part, keys, &[])));
     let mut commands = vec![Some(release(id, &Verdict::Abort(priority).encode()))];
     commands.resize_with(10, || None);
     groups.rival_commands.replace(commands);
-    groups.entries.set(0);
+    part_command(command, &part, std::iter::once(&b"near:a"[..]), &[])
 }
 
 #[test]
@@ -50,4 +54,22 @@ fn only_the_first_rival_costs_an_attempt() {
         );
         assert_eq!(groups.effort.get().attempts, 1);
     }
+}
+
+#[test]
+fn with_late_loans_the_first_attempt_after_a_conflict_commits() {
+    let run = |conflict_at: Option<usize>| {
+        let mut groups = InstantGroups::new();
+        groups.cost("SET x:a 1");
+        groups.delay_ms = 2000;
+        groups.events.take();
+        let intrusion = conflict_at.map(|at| (at, rival(&groups, PartCommand::Prepare)));
+        groups.intrusion.replace(intrusion);
+        assert_eq!(groups.cost("RENAME x:a near:a").0, "+OK|");
+        (groups.effort.get(), groups.events.take())
+    };
+    let (effort, events) = run(None);
+    assert_eq!((effort.attempts, effort.conflicts), (2, 0), "{events:?}");
+    let (effort, events) = run(events.iter().rposition(|it| it == "_DECIDE near:"));
+    assert_eq!((effort.attempts, effort.conflicts), (3, 1), "{events:?}");
 }
