@@ -12,12 +12,15 @@ use crate::commands::flags::{CLAIMS, DENYOOM, READONLY, WRITE};
 use crate::commands::growth::SCORED_BYTES;
 use crate::commands::redis::sorted_set::bounds::ScoreRange;
 use crate::commands::{
-    Change, Command, CommandError, EffectRule, Event, Keys, Outcome, Pages, ReadContext, Returns,
-    Split, WriteContext, key_uses,
+    Change, Command, CommandError, EffectRule, Event, Family, Keys, Outcome, Pages, ReadContext,
+    Returns, Split, WriteContext, key_uses,
 };
 
-const COST: &str = "O(N+log(M)) where N is the number of places in the cells that cover what is \
-                    searched and M the size of the sorted set";
+const SEARCH: Family = Family {
+    complexity: "O(N+log(M)) where N is the number of places in the cells that cover what is \
+                   searched and M the size of the sorted set",
+    ..ROW
+};
 
 /// A search with a count collects at least this many places between two selections.
 const SELECTED_TOGETHER: usize = 4096;
@@ -28,14 +31,13 @@ pub(crate) static COMMANDS: &[Command] = &[
         arity: -7,
         flags: READONLY,
         since: "6.2.0",
-        complexity: COST,
         summary: "Lists the places in a circle, a box or a polygon.",
         syntax: "key <<FROMMEMBER member | FROMLONLAT longitude latitude> \
                  <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> \
                  | BYPOLYGON num-vertices longitude latitude longitude latitude \
                  longitude latitude [longitude latitude ...]> \
                  [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
-        ..ROW.read(Returns::Part, Pages::AREA, geosearch)
+        ..SEARCH.read(Returns::Part, Pages::AREA, geosearch)
     },
     Command {
         name: "geosearchstore",
@@ -47,7 +49,6 @@ pub(crate) static COMMANDS: &[Command] = &[
             step: 1,
         },
         since: "6.2.0",
-        complexity: COST,
         summary: "Stores the places in a circle, a box or a polygon.",
         syntax: "destination source <<FROMMEMBER member | FROMLONLAT longitude latitude> \
                  <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> \
@@ -57,7 +58,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
         effects: EffectRule::FIRST_VALUE,
         split: Split::Never,
-        ..ROW.write(
+        ..SEARCH.write(
             Change::Any,
             Returns::Short,
             Pages::STORED_AREA,
@@ -69,7 +70,6 @@ pub(crate) static COMMANDS: &[Command] = &[
         arity: -6,
         flags: WRITE | DENYOOM | CLAIMS,
         keys: Keys::Stored { from: 6 },
-        complexity: COST,
         summary: "Lists or stores the places within a radius.",
         syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] \
                  [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
@@ -77,25 +77,23 @@ pub(crate) static COMMANDS: &[Command] = &[
         effects: EffectRule::STORED_VALUE,
         event: Event::As("georadiusstore"),
         split: Split::Never,
-        ..ROW.write(Change::Any, Returns::Part, Pages::RADIUS, georadius)
+        ..SEARCH.write(Change::Any, Returns::Part, Pages::RADIUS, georadius)
     },
     Command {
         name: "georadius_ro",
         arity: -6,
         flags: READONLY,
         since: "3.2.10",
-        complexity: COST,
         summary: "Lists the places within a radius.",
         syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] \
                  [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-        ..ROW.read(Returns::Part, Pages::RADIUS, georadius_ro)
+        ..SEARCH.read(Returns::Part, Pages::RADIUS, georadius_ro)
     },
     Command {
         name: "georadiusbymember",
         arity: -5,
         flags: WRITE | DENYOOM | CLAIMS,
         keys: Keys::Stored { from: 5 },
-        complexity: COST,
         summary: "Lists or stores the places within a radius around a member.",
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                  [COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
@@ -103,7 +101,7 @@ pub(crate) static COMMANDS: &[Command] = &[
         effects: EffectRule::STORED_VALUE,
         event: Event::As("georadiusstore"),
         split: Split::Never,
-        ..ROW.write(
+        ..SEARCH.write(
             Change::Any,
             Returns::Part,
             Pages::MEMBER_RADIUS,
@@ -115,11 +113,10 @@ pub(crate) static COMMANDS: &[Command] = &[
         arity: -5,
         flags: READONLY,
         since: "3.2.10",
-        complexity: COST,
         summary: "Lists the places within a radius around a member.",
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                  [COUNT count [ANY]] [ASC | DESC]",
-        ..ROW.read(Returns::Part, Pages::MEMBER_RADIUS, georadiusbymember_ro)
+        ..SEARCH.read(Returns::Part, Pages::MEMBER_RADIUS, georadiusbymember_ro)
     },
 ];
 
