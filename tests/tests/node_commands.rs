@@ -455,8 +455,11 @@ fn slow_commands_are_kept_with_their_client_but_no_password() {
     assert_eq!(client.call("SLOWLOG RESET"), "+OK");
     assert_eq!(client.call("SLOWLOG LEN"), ":0");
     let latest = client.call("LATENCY LATEST");
-    assert!(latest.starts_with("*1|*4|$7|command|:"), "{latest}");
-    assert_eq!(client.call("LATENCY RESET"), ":1");
+    // On a busy machine, any other command can take a millisecond too, and add another event.
+    assert!(latest.contains("|*4|$7|command|:"), "{latest}");
+    assert_eq!(client.call("CONFIG SET latency-monitor-threshold 0"), "+OK");
+    let events = client.call("LATENCY LATEST").matches("|*4|").count();
+    assert_eq!(client.call("LATENCY RESET"), format!(":{events}"));
 }
 
 #[test]
