@@ -4,7 +4,7 @@
 //! Not here: when the waiter is given up, and how requests reach the groups; threads do that, and
 //! the simulator.
 
-use bailiwick_frame::{ErrorCode, ErrorRetry, RequestBuf};
+use bailiwick_frame::{ErrorCode, RequestBuf};
 use std::time::Duration;
 
 use bailiwick_replication::GroupId;
@@ -81,13 +81,12 @@ impl AbandonedWaiter {
     }
 }
 
-/// Whether a group could not be asked.
+/// Whether the reply to `_LOOK` or `_UNBLOCK` leaves open what has become of the waiter. These return
+/// the error that ended its request, if any, but every node on the way can refuse them too. So only
+/// errors about the request's keys count as its reply.
 pub(super) fn is_unanswered(reply: &[u8]) -> bool {
-    ErrorCode::of_reply(reply).is_some_and(|code| {
-        code.retry() == ErrorRetry::Soon
-            || code.is_uncertain()
-            || matches!(code, ErrorCode::Misconf | ErrorCode::CrossSlot)
-    })
+    ErrorCode::of_reply(reply)
+        .is_some_and(|code| !matches!(code, ErrorCode::WrongType | ErrorCode::NoGroup))
 }
 
 /// A request about a waiter.

@@ -552,7 +552,8 @@ impl BlockedRequest {
         if ErrorCode::of_reply(reply).is_some_and(ErrorCode::is_uncertain) {
             return BlockOutcome::Unknown(reply.to_vec());
         }
-        if is_turned_away(reply) {
+        // If the error was the request's own, the next look finds no waiter and repeats the request.
+        if is_turned_away(reply) || (self.doing == WaitOperation::Looking && is_unanswered(reply)) {
             self.is_settled = !self.was_asked;
             return BlockOutcome::Refused(reply.to_vec());
         }

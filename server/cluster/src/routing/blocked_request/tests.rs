@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bailiwick_frame::ArgRange;
+use bailiwick_group::group::NodeTier;
 use bailiwick_group::group::wakeups::Wakeups;
 use bailiwick_state_machine::commands::lookup;
 use bytes::Bytes;
@@ -288,4 +289,74 @@ fn a_reply_from_the_log_is_delivered_although_the_group_no_longer_answers() {
     let step = request.answered(GroupId(1), b"-UNCERTAIN why\r\n", &MEMBER);
     assert_eq!(shown(&step), "+x\\r\\n");
     assert!(request.left_behind().is_none());
+}
+
+/// Errors with which a node can refuse any request, although they do not ask for a retry.
+fn refusals() -> [String; 4] {
+    [
+        NodeTier::TIMEOUT,
+        "ERR the leader of the group cannot run this",
+        "STRAY another group serves the key",
+        "NEWCODE of a later version",
+    ]
+    .map(|text| format!("-{text}\r\n"))
+}
+
+/// A request of a non-member's client, whose reply the group keeps.
+fn kept(event: WaitEvent) -> BlockedRequest {
+    let mut request = blocked_request("BLPOP l 1");
+    request.begin(false, &STRANGER);
+    request.answered(GroupId(1), KEPT, &STRANGER);
+    request.happened(event, &STRANGER);
+    request
+}
+
+#[test]
+fn a_kept_reply_is_fetched_again_after_any_refusal() {
+    for refusal in refusals() {
+        let mut request = kept(WaitEvent::Woken(WakeReason::Look));
+        let step = request.answered(GroupId(1), refusal.as_bytes(), &STRANGER);
+        assert_eq!(shown(&step), "await", "{refusal}");
+        assert!(request.left_behind().is_some());
+        let step = request.happened(WaitEvent::Look, &STRANGER);
+        assert_eq!(shown(&step), "Some(GroupId(1)) _LOOK 3 9 1");
+        let step = request.answered(GroupId(1), b"$1\r\nx\r\n", &STRANGER);
+        assert_eq!(shown(&step), "$1\\r\\nx\\r\\n");
+    }
+}
+
+#[test]
+fn a_kept_error_that_could_be_a_refusal_is_met_again() {
+    for error in refusals() {
+        let mut request = kept(WaitEvent::Woken(WakeReason::Look));
+        request.answered(GroupId(1), error.as_bytes(), &STRANGER);
+        request.happened(WaitEvent::Look, &STRANGER);
+        let step = request.answered(GroupId(1), b"+GONE\r\n", &STRANGER);
+        assert_eq!(shown(&step), "None _BLOCK 3 9 1 2 17 BLPOP l 1");
+        let step = request.answered(GroupId(1), error.as_bytes(), &STRANGER);
+        assert_eq!(shown(&step), error.as_bytes().escape_ascii().to_string());
+        assert!(request.left_behind().is_none());
+    }
+}
+
+#[test]
+fn a_refusal_to_end_a_wait_leaves_its_outcome_open() {
+    for refusal in refusals() {
+        let mut request = kept(WaitEvent::TimeOut);
+        let step = request.answered(GroupId(1), refusal.as_bytes(), &STRANGER);
+        assert!(shown(&step).starts_with("-UNCERTAIN"), "{refusal}");
+        let mut waiter = request.left_behind().expect("it may wait");
+        let rest = waiter.rest(refusal.as_bytes(), Duration::from_secs(5));
+        assert_eq!(rest, Some(GIVE_UP_AGAIN));
+    }
+}
+
+#[test]
+fn a_kept_error_about_the_keys_is_the_reply() {
+    for event in [WaitEvent::Woken(WakeReason::Look), WaitEvent::TimeOut] {
+        let mut request = kept(event);
+        let step = request.answered(GroupId(1), b"-WRONGTYPE no list\r\n", &STRANGER);
+        assert!(shown(&step).starts_with("-WRONGTYPE"), "{step:?}");
+        assert!(request.left_behind().is_none());
+    }
 }
