@@ -3,9 +3,8 @@
 //!
 //! A client waits for the time that its command runs and, usually longer, for the time until its
 //! group can answer: until the write is on disk, until other members have it, or until another
-//! group has executed it. The clock is read before and after the proposals that a thread submits together, which
-//!
-//! pay for that once. The wait counts for each command, since each reply came that much later.
+//! group has executed it. The clock is read once before and once after the proposals that a thread
+//! submits together. The wait counts for each command, since each reply came that much later.
 //!
 //! Not measured here: the time that a blocking command waits for keys, which Redis does not count
 //! either, and reads that this node answers at once (`reads`).
