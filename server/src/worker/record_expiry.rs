@@ -26,7 +26,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(3);
 const STEP_KEYS: usize = 1000;
 /// Pause after a step that found nothing, for each group of the node. It keeps the cost of looking
 /// near a thousandth of a thread's time, which even a node without streams can afford.
-const STEP_REST: Duration = Duration::from_millis(50);
+const STEP_REST: Duration = Duration::from_millis(200);
 /// Number of records that one log entry removes, roughly.
 const ENTRY_RECORDS: usize = 2000;
 
