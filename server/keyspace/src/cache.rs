@@ -16,5 +16,14 @@ pub(crate) fn prefetch_line<T>(address: *const T) {
     let _ = address;
 }
 
+/// Starts to load a value, without what it points to.
+#[inline]
+pub fn prefetch_fields<T>(value: &T) {
+    let first = std::ptr::from_ref(value).cast::<u8>();
+    for line in 0..=size_of::<T>().div_ceil(LINE_BYTES) {
+        prefetch_line(first.wrapping_add(line * LINE_BYTES));
+    }
+}
+
 /// Number of requests whose entries are prefetched at once.
 pub const LOOK_AHEAD: usize = 16;

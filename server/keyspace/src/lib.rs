@@ -80,7 +80,7 @@ pub use bailiwick_tree::{
     DamagedPage, LoadedPage, MemoryStore, Page, PageBytes, PageLocator, PageName, PageNeeds,
     PageRecord, PageStore, PageUsage, PagedTree, Run, TreeSpill, Unreadable, catch_damage,
 };
-pub use cache::LOOK_AHEAD;
+pub use cache::{LOOK_AHEAD, prefetch_fields};
 pub use canonical_int::parse_canonical_int;
 pub use change_log::ChangeLog;
 pub use chunked_string::{ChunkedString, RawString};

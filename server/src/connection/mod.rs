@@ -35,6 +35,7 @@ use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::{Args, Encoder, SHARED_MIN_BYTES};
 use bailiwick_group::attention::Condition;
 use bailiwick_group::client_memory::Reservation;
+use bailiwick_keyspace::prefetch_fields;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::acl::User;
 use bailiwick_state_machine::commands::Command;
@@ -240,9 +241,20 @@ impl Connection {
         }
     }
 
+    /// Other connections push this one out of the cache while it waits. Each stage would otherwise
+    /// wait for its own state in turn.
+    #[inline]
+    fn prefetch_state(&self) {
+        prefetch_fields(self);
+        prefetch_fields(&*self.proposal);
+        prefetch_fields(&*self.caller.client);
+        prefetch_fields(&*self.caller.client.memory);
+    }
+
     /// Parses and runs one pipeline. False if no other can follow without more bytes; the replies may
     /// then still have to be sent.
     async fn run_pipeline(&mut self) -> Result<bool, End> {
+        self.prefetch_state();
         let settings = self.caller.node.settings.load();
         let query_limit = settings.client_query_buffer_limit_bytes as usize;
         let (sample_ratio, may_linger) = (settings.trace_sample_ratio.0, settings.request_linger);
