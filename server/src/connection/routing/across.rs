@@ -2,6 +2,8 @@
 //! ([`bailiwick_cluster::transaction`]).
 
 use std::collections::BTreeSet;
+use std::future::pending;
+use std::mem;
 use std::rc::Rc;
 
 use bailiwick_cluster::transaction::{
@@ -14,6 +16,7 @@ use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
 };
+use tokio::task::spawn_local;
 
 use super::ask::prepared;
 use super::node_groups::NodeGroups;
@@ -119,11 +122,11 @@ pub(super) async fn run(
     if may_share && request.is_read_only() {
         let mut groups = NodeGroups::new(worker, request);
         groups.batches_reads = worker.node.core.has(Feature::TRANSACTION_BATCHES);
-        let conclusion = census::run(worker, &groups, proposal, None).await;
+        let effort = coordinate(worker, groups, proposal, LoneStart::default()).await;
         if proposal.is_answered() {
-            return finish(worker, proposal, groups, conclusion, span).await;
+            return effort;
         }
-        conflicts = conclusion.effort.conflicts;
+        conflicts = effort.conflicts;
     }
     if may_share && let Some(fit) = lane::fit(worker, &proposal.request) {
         turn = Some(lane::join_single(worker, proposal, fit).await);
@@ -145,9 +148,51 @@ pub(super) async fn run(
     if let Some(LaneResult::Alone(lane_turn)) = turn {
         groups.lane_turn.replace(Some(lane_turn));
     }
-    let mut conclusion = census::run(worker, &groups, proposal, met).await;
-    conclusion.effort.conflicts += conflicts;
-    finish(worker, proposal, groups, conclusion, span).await
+    let start = LoneStart {
+        met,
+        conflicts,
+        span,
+    };
+    coordinate(worker, groups, proposal, start).await
+}
+
+/// What a transaction brings along when it begins to run by itself.
+#[derive(Default)]
+struct LoneStart {
+    /// A key that it was found to use without naming it.
+    met: Option<Vec<u8>>,
+    /// Those that it has met as a snapshot.
+    conflicts: u32,
+    span: Option<Box<Span>>,
+}
+
+/// Runs a transaction in a task of its own. That of a connection is dropped when its client is killed,
+/// and the keys would then stay locked until their leaders lose patience.
+async fn coordinate(
+    worker: &Rc<Worker>,
+    groups: NodeGroups,
+    proposal: &mut Proposal,
+    start: LoneStart,
+) -> Effort {
+    let (worker, delay) = (worker.clone(), worker.delay_shutdown());
+    let mut lent = Proposal::new(proposal.mailbox.clone(), proposal.ticket);
+    mem::swap(proposal, &mut *lent);
+    let coordinator = spawn_local(async move {
+        let mut conclusion = census::run(&worker, &groups, &mut lent, start.met).await;
+        conclusion.effort.conflicts += start.conflicts;
+        let effort = match lent.is_answered() {
+            true => finish(&worker, &mut lent, groups, conclusion, start.span).await,
+            false => conclusion.effort,
+        };
+        drop(delay);
+        (lent, effort)
+    });
+    let Ok((returned, effort)) = coordinator.await else {
+        // The thread is shutting down, and is about to end this task too.
+        return pending().await;
+    };
+    *proposal = *returned;
+    effort
 }
 
 /// Records and releases a transaction that has run by itself.
