@@ -280,4 +280,6 @@ impl Feature {
     /// Keys that an edit creates, that a range empties or that `SET` expires are reported as in
     /// Redis.
     pub const CREATION_AND_REMOVAL_EVENTS: Self = Self(Level::V9);
+    /// A locked key or field does not expire until the verdict of its transaction is applied.
+    pub const LOCKS_DEFER_EXPIRY: Self = Self(Level::V9);
 }

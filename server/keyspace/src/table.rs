@@ -28,6 +28,7 @@ mod walk;
 mod write;
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 pub(super) use walk::{POSITION_END, POSITION_SHIFT};
 
@@ -223,21 +224,21 @@ impl Table {
         std::mem::take(&mut self.discarded)
     }
 
-    /// Removes up to `limit` keys that expired before `now_ms`, passes each of them to `gone`, and
-    /// returns their number.
+    /// Removes up to `limit` keys that expired before `now_ms` and are not spared, passes each of them
+    /// to `gone`, and returns their number.
     pub fn remove_expired(
         &mut self,
         now_ms: i64,
         limit: usize,
+        is_spared: &dyn Fn(&[u8]) -> bool,
         mut gone: impl FnMut(&Entry),
     ) -> usize {
-        for removed in 0..limit {
-            let Some(&(at_ms, hash)) = self.expiries.first() else {
-                return removed;
+        let (mut removed, mut behind_spared) = (0, Bound::Unbounded);
+        while removed < limit {
+            let mut rest = self.expiries.range((behind_spared, Bound::Unbounded));
+            let Some(&(at_ms, hash)) = rest.next().filter(|it| it.0 < now_ms) else {
+                break;
             };
-            if at_ms >= now_ms {
-                return removed;
-            }
             let seed = self.seed;
             let is_due = |entry: &Entry| {
                 entry.expires_at_ms() == Some(at_ms) && KeyHash::of(entry.key(), seed) == hash
@@ -251,18 +252,23 @@ impl Table {
                     self.unpack(hash, &key);
                 }
             }
-            match self.take(hash, is_due) {
+            match self.take(hash, |entry| is_due(entry) && !is_spared(entry.key())) {
                 Some(entry) => {
                     gone(&entry);
                     if entry.is_heavy() {
                         self.discarded.push(entry);
                     }
                 }
+                None if self.segment(hash).find(hash, is_due).is_some() => {
+                    behind_spared = Bound::Excluded((at_ms, hash));
+                    continue;
+                }
                 // Left over from two keys that shared this element, see the type's invariants.
                 None => self.unindex(at_ms, hash),
             }
+            removed += 1;
         }
-        limit
+        removed
     }
 
     /// Returns the sum of all expiry times; divided by [`Table::expiring_len`] it is their mean.

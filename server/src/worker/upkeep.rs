@@ -124,7 +124,7 @@ async fn tend(worker: Rc<Worker>, group: Arc<Group>) {
         yield_now().await;
         // Work that may be making no progress continues at the next tick.
         let is_disk_full = group.totals().refused_commits.load(Ordering::Relaxed) > 0;
-        let continues = !is_disk_full && has_expired_keys(&group)
+        let continues = !is_disk_full && expired() != expired_before && has_expired_keys(&group)
             || group.memory_bytes() < bytes_before && should_evict(&group)
             || started.elapsed() < EXPIRE_EVERY / 2 && group.has_limits_to_keep();
         if !continues {

@@ -115,7 +115,7 @@ pub struct PreparedEffects {
     pub databases: Option<(usize, usize)>,
     /// The keys whose changes they leave out.
     pub sent_as_values: BTreeSet<Box<[u8]>>,
-    /// Afterwards, a key or field that they rely on may be gone: expiry ignores locks.
+    /// Afterwards, a key or field that they rely on may be gone in a replica.
     pub valid_until_ms: i64,
     /// The offset with which their times were converted.
     pub clock_offset: ClockOffset,

@@ -284,11 +284,12 @@ impl Keyspace {
     }
 
     /// Removes up to `limit` keys that expired before `now_ms`, passes each with its database to
-    /// `gone`, and returns their number. Frozen and arriving partitions are left unchanged.
+    /// `gone`, and returns their number. Spared keys stay, as do frozen and arriving partitions.
     pub fn remove_expired(
         &mut self,
         now_ms: i64,
         limit: usize,
+        is_spared: &dyn Fn(&[u8]) -> bool,
         mut gone: impl FnMut(usize, &[u8]),
     ) -> usize {
         let slots = self.due_slots(now_ms);
@@ -307,7 +308,7 @@ impl Keyspace {
                 removed += self.change_table(slot, database, |table| {
                     let note =
                         |entry: &Entry| keys.push((entry.key().into(), entry.booked_bytes()));
-                    table.remove_expired(now_ms, limit - removed, note)
+                    table.remove_expired(now_ms, limit - removed, is_spared, note)
                 });
                 for (key, bytes) in &keys {
                     gone(database, key);

@@ -269,7 +269,7 @@ mod tests {
         keyspace.promote_shadows(b"");
         keyspace.check_invariants();
         assert!(keyspace.take_tapped(&tap, 9).unwrap().restart);
-        assert_eq!(keyspace.remove_expired(9, 9, |_, _| {}), 1);
+        assert_eq!(keyspace.remove_expired(9, 9, &|_| false, |_, _| {}), 1);
     }
 
     #[test]

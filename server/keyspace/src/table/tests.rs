@@ -120,7 +120,10 @@ fn apply(table: &mut Table, model: &mut Model, step: &Step) {
                 .collect();
             due.sort();
             due.truncate(limit);
-            assert_eq!(table.remove_expired(now_ms, limit, |_| {}), due.len());
+            assert_eq!(
+                table.remove_expired(now_ms, limit, &|_| false, |_| {}),
+                due.len()
+            );
             for (_, _, key) in due {
                 model.remove(&key);
             }
@@ -266,7 +269,7 @@ fn keys_that_expire_at_the_same_time_are_all_removed_in_hash_order() {
         );
     }
     let mut gone = Vec::new();
-    table.remove_expired(6, usize::MAX, |entry| {
+    table.remove_expired(6, usize::MAX, &|_| false, |entry| {
         gone.push(KeyHash::of(entry.key(), 1))
     });
     assert!(table.is_empty());

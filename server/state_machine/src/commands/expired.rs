@@ -56,6 +56,7 @@ pub(crate) fn remove_fields(
     counters: &Counters,
     (now_ms, level): (i64, Level),
     limit: u64,
+    is_spared: &dyn Fn(&[u8]) -> bool,
 ) {
     let mut budget = budget_of(limit);
     let (fields, by_writes) = (
@@ -63,6 +64,9 @@ pub(crate) fn remove_fields(
         counters.expired_by_writes.get(),
     );
     for (database, key) in due_hashes(keyspace, now_ms, limit) {
+        if is_spared(&key) {
+            continue;
+        }
         let mut visited = 0;
         if let Some(entry) = keyspace.remove_if_expired(database, &key, now_ms) {
             note_key(counters, database, &entry, now_ms);

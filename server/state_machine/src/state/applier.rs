@@ -4,7 +4,7 @@ use bailiwick_authority::authority::Authority;
 use bailiwick_authority::configuration::Configuration;
 use bailiwick_authority::policy::{FEED_DATABASE, Feed};
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::{ConfigurationId, Feature, GroupId, LogIndex};
+use bailiwick_ids::{ConfigurationId, Feature, GroupId, Level, LogIndex};
 use bailiwick_keyspace::AccessClock;
 
 use super::execute::PipelineProgress;
@@ -50,6 +50,13 @@ pub(super) struct EntryProgress {
 pub(super) fn next_random(head: EntryHead, ordinal: &mut u64) -> u64 {
     *ordinal += 1;
     head.seed ^ ordinal.wrapping_mul(0xa076_1d64_78bd_642f)
+}
+
+/// Tells the keys that must not expire yet, since the transaction that has locked them may renew them.
+fn awaits_verdict(authority: &Authority, level: Level) -> impl Fn(&[u8]) -> bool {
+    let transactions = &authority.transactions;
+    let has_locks = level.has(Feature::LOCKS_DEFER_EXPIRY) && transactions.has_locks();
+    move |key| has_locks && transactions.holder_of(key).is_some()
 }
 
 impl<'a> Applier<'a> {
@@ -245,7 +252,8 @@ impl<'a> Applier<'a> {
         self.expire_keys(self.head.time_ms, budget);
         let keyspace = &mut self.state.keyspace;
         let at = (self.head.time_ms, self.head.level);
-        crate::commands::expired::remove_fields(keyspace, self.counters, at, limit);
+        let is_spared = awaits_verdict(&self.state.authority, self.head.level);
+        crate::commands::expired::remove_fields(keyspace, self.counters, at, limit, &is_spared);
     }
 
     fn expire_keys(&mut self, before_ms: i64, limit: usize) {
@@ -255,7 +263,8 @@ impl<'a> Applier<'a> {
             self.counters.effects.delete(database, key);
         };
         let keyspace = &mut self.state.keyspace;
-        let removed = keyspace.remove_expired(before_ms, limit, gone);
+        let is_spared = awaits_verdict(&self.state.authority, self.head.level);
+        let removed = keyspace.remove_expired(before_ms, limit, &is_spared, gone);
         let expired = &self.counters.expired;
         expired.set(expired.get() + removed as u64);
     }

@@ -31,7 +31,7 @@ fn take_step(keyspace: &mut Keyspace, kind: u8, number: usize) {
         0 => keyspace.set_account_rules(1, rules(number)),
         1 | 2 => keyspace.count_keys(number % 9),
         3 => drop(keyspace.remove(database, key)),
-        4 => drop(keyspace.remove_expired(number as i64, 3, |_, _| {})),
+        4 => drop(keyspace.remove_expired(number as i64, 3, &|_| false, |_, _| {})),
         5 => keyspace.clear(1),
         6 => keyspace.swap(0, 1),
         7 if keyspace.has_partition(b"a:1") => keyspace.merge_partition(b"a:1"),

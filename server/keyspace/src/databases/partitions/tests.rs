@@ -105,7 +105,7 @@ fn apply(keyspace: &mut Keyspace, model: &mut Model, step: &Step) {
                 .filter(|(_, at)| at.is_some_and(|at| at < now_ms));
             let due = due.count();
             assert_eq!(
-                keyspace.remove_expired(now_ms, limit, |_, _| {}),
+                keyspace.remove_expired(now_ms, limit, &|_| false, |_, _| {}),
                 due.min(limit)
             );
             model.retain(|(database, key), _| keyspace.entry(*database, key).is_some());
@@ -140,7 +140,7 @@ fn apply(keyspace: &mut Keyspace, model: &mut Model, step: &Step) {
             if keyspace.has_partition(prefix) {
                 keyspace.show_partition(prefix, Visibility::Frozen);
                 let due = partition_keys(keyspace, prefix).len();
-                let _ = keyspace.remove_expired(60, 1000, |_, _| {});
+                let _ = keyspace.remove_expired(60, 1000, &|_| false, |_, _| {});
                 assert_eq!(partition_keys(keyspace, prefix).len(), due);
                 model.retain(|(database, key), _| keyspace.entry(*database, key).is_some());
                 keyspace.show_partition(prefix, Visibility::Served);
@@ -294,7 +294,7 @@ fn an_export_learns_what_has_changed() {
     keyspace.set(0, b"b", NewValue::Int(1), Expiry::None, 0);
     let _ = keyspace.remove(1, b"a2");
     let _ = keyspace.set_expiry(1, b"a3", Some(7));
-    assert_eq!(keyspace.remove_expired(6, 9, |_, _| {}), 1);
+    assert_eq!(keyspace.remove_expired(6, 9, &|_| false, |_, _| {}), 1);
     let changes = keyspace.take_changes(b"a", 1).expect("tracked");
     assert_eq!(changes.keys, [(0, b"a1"[..].into())]);
     assert_eq!((changes.restart, changes.left), (false, 2));

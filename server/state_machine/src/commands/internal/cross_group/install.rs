@@ -81,8 +81,8 @@ fn skip_event(reader: &mut Reader<'_>) -> Option<usize> {
     Some(database)
 }
 
-/// Applies a write set.
-pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
+/// Applies a write set. `locked_ms` is the time since which its keys could not expire.
+pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet, locked_ms: i64) {
     let selected = ctx.database;
     ctx.keyspace.raise_fence(set.fence);
     for change in &set.databases {
@@ -105,7 +105,7 @@ pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
         for write in writes {
             if is_served(ctx, write) {
                 ctx.database = write.database;
-                write_key(ctx, write, repeated);
+                write_key(ctx, write, repeated, locked_ms);
             }
         }
     }
@@ -136,10 +136,15 @@ fn is_served(ctx: &WriteContext<'_>, write: &KeyWrite) -> bool {
 }
 
 /// `repeated` is what Redis replicas have got of the write set already.
-fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite, repeated: Option<&PreparedEffects>) {
+fn write_key(
+    ctx: &mut WriteContext<'_>,
+    write: &KeyWrite,
+    repeated: Option<&PreparedEffects>,
+    locked_ms: i64,
+) {
     let (database, key) = (write.database, &*write.key);
-    if let Some(entry) = ctx.keyspace.remove_if_expired(database, key, ctx.now_ms) {
-        expired::note_key(ctx.counters, database, &entry, ctx.now_ms);
+    if let Some(entry) = ctx.keyspace.remove_if_expired(database, key, locked_ms) {
+        expired::note_key(ctx.counters, database, &entry, locked_ms);
     }
     let present = ctx.keyspace.entry(database, key).map(Entry::stamp);
     let caught_up = write.entry.as_ref().and_then(|it| feeds::catch_up(ctx, it));

@@ -555,7 +555,7 @@ fn commit(
     ctx.authority.transactions.commit(head.id, record);
     ctx.authority.transactions.withdraw(head.priority);
     add_databases(ctx.keyspace, &own, ctx.level);
-    install(ctx, &own);
+    install(ctx, &own, ctx.now_ms);
     if part.steps.iter().any(|it| it.command.changes_libraries()) {
         crate::commands::effects::replaced_libraries(ctx);
     }
@@ -668,8 +668,12 @@ fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
                     verdicts: others.collect(),
                 };
                 transactions.commit(id, record);
-                install(ctx, &part.writes);
-                install(ctx, &lent);
+                let locked_ms = match ctx.level.has(Feature::LOCKS_DEFER_EXPIRY) {
+                    true => part.since_ms,
+                    false => ctx.now_ms,
+                };
+                install(ctx, &part.writes, locked_ms);
+                install(ctx, &lent, locked_ms);
                 ctx.counters.key_changes.note_transaction(id);
             }
             (Verdict::Retry { is_firm }, Some(part)) => {
