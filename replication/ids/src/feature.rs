@@ -282,4 +282,6 @@ impl Feature {
     pub const CREATION_AND_REMOVAL_EVENTS: Self = Self(Level::V9);
     /// A locked key or field does not expire until the verdict of its transaction is applied.
     pub const LOCKS_DEFER_EXPIRY: Self = Self(Level::V9);
+    /// Loans and verdicts carry the time that scripts have read, and `XADD *` does not fall behind it.
+    pub const TIME_FLOORS: Self = Self(Level::V9);
 }

@@ -129,6 +129,10 @@ impl GroupAccess for TwoGroups<'_> {
         })
     }
 
+    fn level(&self) -> Level {
+        Level::CURRENT
+    }
+
     fn routes(&self) -> Option<Routes> {
         Some(Routes::new(self.node.directory.view()))
     }

@@ -2,8 +2,8 @@
 //! replies of the commands in `commands::cross_group`.
 
 use bailiwick_ids::GroupId;
-use bailiwick_keyspace::WatchState;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+use bailiwick_keyspace::{ClockOffset, WatchState};
 
 use super::calls::CallField;
 use super::{CallReply, PartCalls, Priority, TimePin, TransactionId};
@@ -133,8 +133,8 @@ pub enum PartReport<'a> {
     NeedsAllKeys,
     /// The script of this step was undone with this error, after calls that write.
     Undone { step: usize, error: &'a [u8] },
-    /// The keys are firmly reserved.
-    Held(TimePin),
+    /// The keys are firmly reserved. From level 9, the group adds its clock offset.
+    Held(TimePin, Option<ClockOffset>),
 }
 
 /// How an attempt ends for a participant.
@@ -330,9 +330,10 @@ impl<'a> PartReport<'a> {
                 step.write(out);
                 put_bytes(out, error);
             }
-            Self::Held(pin) => {
+            Self::Held(pin, offset) => {
                 out.push(20);
                 pin.write(out);
+                offset.iter().for_each(|it| it.0.write(out));
             }
         }
         bytes
@@ -372,7 +373,11 @@ impl<'a> PartReport<'a> {
                 step: reader.length()?,
                 error: reader.string()?,
             }),
-            [20] => TimePin::read(reader).map(Self::Held),
+            [20] => {
+                let pin = TimePin::read(reader)?;
+                let offset = (!reader.is_done()).then(|| i64::read(reader)).transpose()?;
+                Ok(Self::Held(pin, offset.map(ClockOffset)))
+            }
             _ => Err(DecodeError::Malformed(0)),
         })
     }

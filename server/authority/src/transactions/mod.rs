@@ -21,6 +21,7 @@ mod lost;
 mod messages;
 mod rivals;
 mod summary;
+mod time_floor;
 mod write_set;
 
 use std::collections::{BTreeMap, HashMap};
@@ -43,6 +44,7 @@ pub use messages::{
 };
 pub use rivals::{Rival, RivalAnswer, RivalQuestion};
 pub use summary::{AttemptList, AttemptState, AttemptSummary, LockCounts, MAX_LISTED_ATTEMPTS};
+pub use time_floor::{GroupTime, TimeFloor};
 pub use write_set::{DatabaseChange, KeyWrite, PreparedEffects, StageChange, WriteSet};
 
 /// Least time for which a reservation outlasts the attempt that made it. It exceeds two round trips

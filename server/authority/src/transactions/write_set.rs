@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! write set = fence | events | count change* | mark of a full prefix* | (record | GONE u8 database key)*
-//! change    = 0 | 1 database | 2 database database | 3 id fence | 4 id prefix
+//! change    = 0 | 1 database | 2 database database | 3 id fence | 4 id prefix | 5 time floor
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::{ClockOffset, Entry, Expiry, Fullness, Layout, Stamp};
 
+use super::TimeFloor;
 use crate::record::{
     GONE, full_mark, put_key_item, put_record_within, take, take_bytes, take_record, take_varint,
 };
+
+/// Stands for [`WriteSet::time_floor`] among the changes of databases.
+const TIME_FLOOR: u64 = 5;
 
 /// The new state of one key.
 #[derive(Clone, Debug)]
@@ -74,8 +78,7 @@ impl DatabaseChange {
         numbers.iter().for_each(|it| put_varint(out, *it as u64));
     }
 
-    fn take(rest: &mut &[u8], databases: usize) -> Option<Self> {
-        let kind = take_varint(rest).ok()?;
+    fn take(kind: u64, rest: &mut &[u8], databases: usize) -> Option<Self> {
         let mut database = || {
             let number = usize::try_from(take_varint(rest).ok()?).ok();
             number.filter(|it| *it < databases)
@@ -101,6 +104,8 @@ pub struct WriteSet {
     pub writes: Vec<KeyWrite>,
     /// In a loan: the prefixes of its keys that are over their `MAXMEMORY`.
     pub full: BTreeMap<Box<[u8]>, Fullness>,
+    /// From level 9, in a loan or a verdict: that of the group that sends it.
+    pub time_floor: Option<TimeFloor>,
     /// Only on a node with Redis replicas, so neither encoded nor digested.
     pub effects: Option<Box<PreparedEffects>>,
 }
@@ -133,8 +138,16 @@ impl WriteSet {
         let mut out = Vec::new();
         put_varint(&mut out, self.fence);
         put_bytes(&mut out, &self.events);
-        put_varint(&mut out, self.databases.len() as u64);
+        let numbers = [(TIME_FLOOR, self.time_floor.map(|it| it.0.cast_unsigned()))];
+        let numbers = numbers
+            .iter()
+            .filter_map(|(kind, it)| Some([*kind, (*it)?]));
+        put_varint(
+            &mut out,
+            (self.databases.len() + numbers.clone().count()) as u64,
+        );
         self.databases.iter().for_each(|it| it.put(&mut out));
+        numbers.flatten().for_each(|it| put_varint(&mut out, it));
         for (prefix, mark) in &self.full {
             full_mark::put(prefix, *mark, &mut out);
         }
@@ -159,13 +172,18 @@ impl WriteSet {
         let mut set = Self {
             fence: take_varint(rest).ok()?,
             events: take_bytes(rest).ok()?.to_vec(),
-            databases: (0..take_varint(rest).ok()?)
-                .map(|_| DatabaseChange::take(rest, databases))
-                .collect::<Option<_>>()?,
-            writes: Vec::new(),
-            full: BTreeMap::new(),
-            effects: None,
+            ..Self::default()
         };
+        for _ in 0..take_varint(rest).ok()? {
+            match take_varint(rest).ok()? {
+                TIME_FLOOR => {
+                    set.time_floor = Some(TimeFloor(take_varint(rest).ok()?.cast_signed()))
+                }
+                kind => set
+                    .databases
+                    .push(DatabaseChange::take(kind, rest, databases)?),
+            }
+        }
         while let Some((prefix, mark)) = full_mark::take(rest).ok()? {
             set.full.insert(prefix.into(), mark);
         }

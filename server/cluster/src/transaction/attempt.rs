@@ -162,7 +162,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         let words = part_command(PartCommand::Hold, &self.head, std::iter::empty(), &[]);
         let answer = self.judge(decider, self.groups.send(decider.group, &words).await)?;
         match answer.report() {
-            PartReport::Held(pin) => Ok(pin.steady_ms),
+            PartReport::Held(pin, _) => Ok(pin.steady_ms),
             _ => Err(Setback::Failed(decider.group, UNEXPECTED_REPLY)),
         }
     }
@@ -249,7 +249,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             PartReport::Ready { .. } if self.request.is_batch && answer.is_too_long_for_batch() => {
                 Setback::Failed(from.group, CommandError::REPLY_TOO_LONG)
             }
-            PartReport::Ready { .. } | PartReport::Committed(_) | PartReport::Held(_) => {
+            PartReport::Ready { .. } | PartReport::Committed(_) | PartReport::Held(..) => {
                 return Ok(answer);
             }
             PartReport::Large(keys) => Setback::Large(keys.into_iter().map(Box::from).collect()),

@@ -245,11 +245,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             },
             request,
             priority: None,
-            level: groups
-                .hints()
-                .map_or(Feature::TRANSACTIONS_ACROSS_GROUPS.level(), |_| {
-                    Feature::TRANSACTION_CALLS.level()
-                }),
+            level: groups.level(),
             borrowed_bytes: Cell::new(0),
             counted_discoveries: 0,
             effort: Effort::default(),

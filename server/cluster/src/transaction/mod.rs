@@ -43,7 +43,7 @@ use std::time::Duration;
 use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_frame::RequestBuf;
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, GroupView, Progress, Rehearsal};
 
 pub use attempt::{reservation, withdrawal};
@@ -83,6 +83,9 @@ pub trait GroupAccess {
     fn send_later(&self, group: GroupId, words: &RequestBuf) {
         drop(self.send(group, words));
     }
+
+    /// The level that all nodes are going to keep.
+    fn level(&self) -> Level;
 
     /// A snapshot of the directory; `None` if the root group seems to have all keys.
     fn routes(&self) -> Option<Routes>;

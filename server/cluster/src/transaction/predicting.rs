@@ -189,6 +189,10 @@ impl Predictor {
                 needs_new_pins = lacks_holds || !expected_time;
             }
         }
+        if forecast.prediction.needs_pins && self.stage < PredictionStage::Held {
+            self.reach(PredictionStage::Held);
+            needs_new_pins = true;
+        }
         self.forecast = (!needs_new_pins).then_some(forecast);
         has_new_keys
     }

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_authority::transactions::{Key, MANY_KEYS, PartReport, TimePin};
+use bailiwick_authority::transactions::{GroupTime, Key, MANY_KEYS, PartReport, TimePin};
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
 use bailiwick_keyspace::slot_range::covers;
@@ -106,9 +106,10 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         }
     }
 
-    /// Holds the keys of the plan, and returns the pins of its groups.
+    /// Holds the keys of the plan, and returns the pins of its groups. These tell one time.
     async fn take_holds(&self) -> Result<BTreeMap<GroupId, TimePin>, Vec<Setback>> {
         let (all, mut pins) = (Vec::from_iter(self.plan.assignments()), BTreeMap::new());
+        let mut times = BTreeMap::new();
         // The decider comes first in the list. `TIME` is its pin, which has to follow the others.
         let (last_round, first_round) = all.split_at(usize::from(self.predictor.reads_time));
         for round in [first_round, last_round] {
@@ -118,9 +119,22 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             let outcomes = self.await_groups(sent.collect()).await?;
             for (from, outcome) in round.iter().zip(outcomes) {
                 let answer = self.judge(from, outcome).map_err(|it| vec![it])?;
-                if let PartReport::Held(pin) = answer.report() {
+                if let PartReport::Held(pin, offset) = answer.report() {
                     pins.insert(from.group, pin);
+                    times.extend(offset.map(|it| (from.group, GroupTime::of_pin(pin, it))));
                 }
+            }
+        }
+        if let Some(own) = times.get(&self.plan.decider.group) {
+            let scripts = self
+                .request
+                .steps
+                .iter()
+                .filter(|it| it.command.runs_script());
+            let floor = own.common_floor(times.values().copied(), scripts.count());
+            for (group, time) in &times {
+                pins.entry(*group)
+                    .and_modify(|it| it.told_us = time.told_after(floor));
             }
         }
         Ok(pins)
@@ -217,6 +231,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         }));
         RehearsalSetup {
             steps: steps.collect(),
+            level: self.groups.level(),
             protocol: self.request.protocol,
             decider: plan.decider.group,
             seed: xxh3_64_with_seed(priority.first.to_string().as_bytes(), priority.since_us),

@@ -230,6 +230,10 @@ impl GroupAccess for InstantGroups {
         })
     }
 
+    fn level(&self) -> Level {
+        Level::CURRENT
+    }
+
     fn routes(&self) -> Option<Routes> {
         Some(Routes::new(self.directory.view()))
     }

@@ -17,7 +17,7 @@ use bailiwick_cluster::transaction::{Distance, GroupAccess, Releases, ScriptHint
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Recipient};
-use bailiwick_replication::{CausalClock, Feature, GroupId};
+use bailiwick_replication::{CausalClock, Feature, GroupId, Level};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
     ANONYMOUS_READER, GroupView, Handler, LocalGroups, Outcome, PartCommand, Progress, Rehearsal,
@@ -241,6 +241,10 @@ impl GroupAccess for NodeGroups {
             due: Instant::now() + LONGEST_DEFERRAL,
         };
         DEFERRED.with_borrow_mut(|it| it.entry(group).or_default().push(command));
+    }
+
+    fn level(&self) -> Level {
+        self.worker.node.core.lasting_level()
     }
 
     fn routes(&self) -> Option<Routes> {

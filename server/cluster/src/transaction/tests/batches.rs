@@ -74,6 +74,10 @@ impl GroupAccess for TroubledGroups {
         Box::pin(std::future::ready(outcome))
     }
 
+    fn level(&self) -> Level {
+        Level::CURRENT
+    }
+
     fn routes(&self) -> Option<Routes> {
         self.inner.routes()
     }

@@ -88,6 +88,8 @@ const _: fn(State, Record<'_>, WriteSet) = |state, record, write_set| {
         full: _,
         // Stays on its node.
         effects: _,
+        // Belongs to the group.
+        time_floor: _,
     } = write_set;
 };
 

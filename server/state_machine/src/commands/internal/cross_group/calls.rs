@@ -9,6 +9,7 @@ use bailiwick_keyspace::Keyspace;
 
 use super::finds_keys;
 pub(super) use super::listings::{is_listing_call, run_listing};
+use super::time::keep_told;
 use crate::commands::internal::authority::MALFORMED;
 use crate::commands::internal::limits;
 use crate::commands::redis::memory_usage::estimated_usage;
@@ -218,9 +219,10 @@ pub(super) fn with_pin<R>(
     }
     ctx.scripts.untell_time(pin.told_us);
     let result = run(ctx);
-    let latest_us = told_us.max(ctx.scripts.told_us());
-    ctx.scripts.untell_time(latest_us);
+    let pinned_us = ctx.scripts.told_us();
+    ctx.scripts.untell_time(told_us);
     ctx.now_ms = now_ms;
+    keep_told(ctx, pinned_us);
     result
 }
 

@@ -85,6 +85,9 @@ fn skip_event(reader: &mut Reader<'_>) -> Option<usize> {
 pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet, locked_ms: i64) {
     let selected = ctx.database;
     ctx.keyspace.raise_fence(set.fence);
+    if let Some(floor) = set.time_floor {
+        super::time::raise_floor(ctx, floor);
+    }
     for change in &set.databases {
         flush::apply(ctx, change.clone());
         if let DatabaseChange::Swap(first, second) = *change {

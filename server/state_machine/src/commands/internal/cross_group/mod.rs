@@ -38,6 +38,7 @@ mod router;
 mod sandbox;
 mod scope;
 mod scratch;
+mod time;
 mod whole_group;
 
 use std::collections::BTreeSet;
@@ -515,9 +516,12 @@ fn commit(
     out: &mut Encoder<'_>,
 ) -> Result<bool, CommandError> {
     let (head, start) = (&part.head, out.position());
-    let Some((own, lent)) = run_decisive(ctx, part, out)? else {
+    let Some((own, mut lent)) = run_decisive(ctx, part, out)? else {
         return Ok(false);
     };
+    for (set, loan) in lent.iter_mut().zip(&head.loans) {
+        set.time_floor = time::own_floor(&ctx.reader()).filter(|_| !loan.values.is_empty());
+    }
     let unread = batch::unread_streams(ctx, part, &own);
     if !unread.is_empty() {
         return part
@@ -607,7 +611,11 @@ fn hold(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
             told_us: ctx.scripts.told_us(),
             last_write: ctx.keyspace.last_write(),
         };
-        part.report_only(&PartReport::Held(pin), start, out)
+        let offset = ctx
+            .level
+            .has(Feature::TIME_FLOORS)
+            .then_some(ctx.keyspace.clock_offset);
+        part.report_only(&PartReport::Held(pin, offset), start, out)
     })
 }
 

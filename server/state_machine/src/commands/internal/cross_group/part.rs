@@ -313,6 +313,7 @@ impl<'a> ParsedPart<'a> {
             fence: keyspace.fence(),
             events: loan_clock(ctx).map(LoanClock::encode).unwrap_or_default(),
             writes: writes.collect(),
+            time_floor: super::time::own_floor(ctx),
             ..WriteSet::default()
         };
         let max_bytes = self.head.loan_bytes.min(max_loan_bytes(ctx.level));

@@ -31,12 +31,14 @@ pub(super) struct Sandbox {
     pub(super) clock: AccessClock,
     pub(super) counters: Counters,
     growth_left: u64,
+    level: Level,
 }
 
 impl Sandbox {
-    pub(super) fn new(keyspace: Keyspace) -> Self {
+    pub(super) fn new(keyspace: Keyspace, level: Level) -> Self {
         Self {
             keyspace,
+            level,
             scripts: Scripts::default(),
             authority: Authority::new(GroupId(0)),
             upstream: Upstream::default(),
@@ -102,7 +104,7 @@ impl Sandbox {
             database: 0,
             // The time of a replica may be before the pin, but that of the attempt is not.
             now_ms: pin.map_or(now_ms, |it| it.steady_ms.max(now_ms)),
-            level: Level::CURRENT,
+            level: self.level,
             random: 0,
             clock: &self.clock,
             counters: &self.counters,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::Authority;
 use bailiwick_authority::transactions::{
-    BatchMarks, CallReply, DatabaseChange, KeyWrite, PreparedEffects, TimePin, WriteSet,
+    BatchMarks, CallReply, DatabaseChange, KeyWrite, PreparedEffects, TimeFloor, TimePin, WriteSet,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{Feature, GroupId, Level};
@@ -24,6 +24,7 @@ use super::levels::TOO_NEW;
 use super::part::{ParsedPart, PartStep, usable_databases};
 use super::router::CallRouter;
 use super::scope::Deviation;
+use super::time::raise_floor;
 use super::whole_group::{WholeGroup, take_written, track_written};
 use super::{KeyScope, add_databases, is_listing, needs_whole_groups};
 use crate::commands::effects::EffectsBasis;
@@ -51,6 +52,8 @@ pub(super) struct Scratch<'a> {
     whole_group: Option<WholeGroup<'a>>,
     /// The index of each loan whose times were shifted, and the shift.
     shifts: Vec<(usize, TimeShift)>,
+    /// Those of the lenders.
+    floors: Vec<TimeFloor>,
     /// The entries that were lent.
     borrowed: Vec<Vec<KeyWrite>>,
     /// The replies of this group's calls after a run; `None` if they are too long.
@@ -95,6 +98,7 @@ impl<'a> Scratch<'a> {
             effects: None,
             whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
             shifts: Vec::new(),
+            floors: Vec::new(),
             borrowed: Vec::new(),
             replies: None,
             has_met_damage: false,
@@ -145,6 +149,7 @@ impl<'a> Scratch<'a> {
             }
             add_databases(&mut scratch.keyspace, &values, ctx.level);
             scratch.keyspace.raise_fence(values.fence);
+            scratch.floors.extend(values.time_floor);
             for (prefix, mark) in &values.full {
                 scratch.keyspace.ledger.mark(prefix, Some(*mark));
             }
@@ -245,6 +250,10 @@ impl<'a> Scratch<'a> {
     ) -> Outcome {
         for step in &part.steps {
             limits::check_room(&self.keyspace, ctx.authority, &step.command, step.args)?;
+        }
+        // Pins have their floor from the holds, before the rehearsal.
+        if part.rehearsed().is_none_or(|it| it.pin.is_none()) {
+            self.floors.iter().for_each(|it| raise_floor(ctx, *it));
         }
         let (damage, growth_left) = (&ctx.counters.damage, *ctx.growth_left);
         let earlier_writes = damage.writes.get();

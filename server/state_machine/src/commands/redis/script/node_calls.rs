@@ -175,7 +175,12 @@ impl ScriptContext<'_, '_> {
                 let moment_us = (self.chance.get() % 1000) as i64;
                 let pinned_ms = self.input.calls.and_then(|it| it.pinned_ms);
                 let now_ms = pinned_ms.unwrap_or(context.now_ms);
-                context.scripts.tell_time(now_ms * 1000 + moment_us)
+                // Within a millisecond, the next microsecond leaves the most room for further scripts.
+                let has_begun = context.level.has(Feature::TIME_FLOORS)
+                    && context.scripts.told_us() >= now_ms * 1000;
+                context
+                    .scripts
+                    .tell_time(now_ms * 1000 + if has_begun { 0 } else { moment_us })
             }
             Access::Read(context) => (context.now_ms * 1000).max(context.scripts.told_us()),
             Access::Nothing => 0,

@@ -259,7 +259,14 @@ fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         return Ok(());
     }
     let (now_ms, clock) = (ctx.now_ms, ctx.client_clock());
-    let id = choose_id(options.id, last_id, clock.unix_ms)?;
+    // A new ID does not precede the time that a script has read.
+    let id_ms = match ctx.level.has(Feature::TIME_FLOORS) {
+        true => clock
+            .offset
+            .visible(now_ms.max(ctx.scripts.told_us() / 1000)),
+        false => clock.unix_ms,
+    };
+    let id = choose_id(options.id, last_id, id_ms)?;
     if words.iter().map(<[u8]>::len).sum::<usize>() > ENTRY_MAX_BYTES {
         return Err(TOO_LARGE);
     }
@@ -273,7 +280,7 @@ fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
                 .producers_mut(&thresholds)
                 .add_at(record, now_ms, clock.offset);
         }
-        stream.note_clock(clock.unix_ms);
+        stream.note_clock(id_ms);
         let trimmed = options.trim.map_or_else(Trimmed::default, |trim| {
             stream.trim_with(trim, options.references.unwrap_or_default())
         });

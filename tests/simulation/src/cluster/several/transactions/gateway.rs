@@ -133,6 +133,10 @@ impl GroupAccess for Gateway {
         Box::pin(async move { asked.await.outcome })
     }
 
+    fn level(&self) -> Level {
+        self.level
+    }
+
     fn routes(&self) -> Option<Routes> {
         Some(self.known_routes())
     }

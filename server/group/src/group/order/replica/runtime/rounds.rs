@@ -114,6 +114,7 @@ fn run_steps(
     let states = Vec::from_iter(all.iter().map(|it| it.state.read()));
     let shards = states.iter().zip(votes).map(|(state, vote)| WaitingShard {
         view: state.view(vote.time.time_ms),
+        level: state.level,
         waiters: &state.waiters,
         clock: AccessClock::new(access, vote.time.time_ms, fastrand::u64(..)),
     });

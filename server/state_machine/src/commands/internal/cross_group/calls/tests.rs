@@ -258,7 +258,7 @@ fn a_hold_on_the_whole_group_locks_all_keys_until_it_lapses() {
     let (_, report) = send_part(fixture, "_HOLD", &part, AT_HAND, &[]);
     assert!(matches!(
         PartReport::decode(&report),
-        Some(PartReport::Held(_))
+        Some(PartReport::Held(..))
     ));
     assert!(fixture.authority.transactions.is_locked(b"other"));
     fixture.now_ms += 1000;
@@ -335,7 +335,7 @@ fn decide_at_pin(fate: HoldFate, between: &str, reads_time: bool) -> String {
     let (older, mut part) = (TransactionPart::default(), TransactionPart::default());
     part.priority.since_us += 1;
     let (_, held) = send_part(fixture, "_HOLD", &part, AT_HAND, &[]);
-    let Some(PartReport::Held(pin)) = PartReport::decode(&held) else {
+    let Some(PartReport::Held(pin, _)) = PartReport::decode(&held) else {
         panic!("the keys are not held");
     };
     part.calls = Some(PartCalls {

@@ -15,8 +15,9 @@ mod tests;
 
 use std::sync::Arc;
 
-use bailiwick_authority::transactions::{Key, PartCalls};
+use bailiwick_authority::transactions::{GroupTime, Key, PartCalls};
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::AccessClock;
 
 pub(super) use logged_calls::apply_calls;
@@ -61,6 +62,7 @@ pub struct JointStep {
 pub struct WaitingShard<'a> {
     /// At the time of that entry.
     pub view: GroupView<'a>,
+    pub level: Level,
     pub waiters: &'a Waiters,
     pub clock: AccessClock,
 }
@@ -94,7 +96,7 @@ impl JointResult {
 }
 
 impl JointSteps {
-    /// Runs the steps. Scripts have the clock of the first shard, and leave their messages and statistics
+    /// Runs the steps. Scripts follow the time of all shards, and leave their messages and statistics
     /// in `counters`. `None` if the steps need a two-phase commit; `counters` must be dropped then.
     #[must_use]
     pub fn run(
@@ -104,11 +106,13 @@ impl JointSteps {
         counters: &Counters,
     ) -> Option<JointResult> {
         let first = shards.first()?;
-        let mut sandbox = Sandbox::new(first.view.keyspace.empty_like());
+        let mut sandbox = Sandbox::new(first.view.keyspace.empty_like(), Level::CURRENT);
         sandbox.scripts = self.scripts(shards)?;
-        let told_us = first.view.scripts.told_us();
-        sandbox.scripts.untell_time(told_us);
-        let source = ShardSource::new(shards, counters);
+        let scripts = self.steps.iter().filter(|it| it.command.runs_script());
+        let (time, times) = (first.view.time(), shards.iter().map(|it| it.view.time()));
+        let floor = time.common_floor(times, scripts.count());
+        sandbox.scripts.untell_time(time.told_after(floor));
+        let source = ShardSource::new(shards, counters, floor);
         let seeded = PartCalls {
             seed: Some(first.clock.random()),
             ..PartCalls::default()
@@ -136,11 +140,16 @@ impl JointSteps {
             }
             ends.push(out.position());
         }
-        let told_us = Some(ctx.scripts.told_us()).filter(|it| *it != told_us);
-        Some(JointResult {
+        let last = GroupTime {
+            told_us: ctx.scripts.told_us(),
+            ..time
+        }
+        .floor();
+        // The shards make all calls at the last time, which has to give them the same IDs.
+        (last.0.div_euclid(1000) == floor.0.div_euclid(1000)).then(|| JointResult {
             replies,
             ends,
-            shares: source.take_shares(told_us),
+            shares: source.take_shares(last),
         })
     }
 

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
 use bailiwick_authority::policy::Policy;
-use bailiwick_authority::transactions::{CallReply, Key, KeyCall};
+use bailiwick_authority::transactions::{CallReply, Key, KeyCall, TimeFloor};
 use bailiwick_frame::ReplyRef;
 use bailiwick_ids::GroupId;
 use bailiwick_keyspace::{Entry, Keyspace, NewValue};
@@ -24,6 +24,8 @@ pub(super) struct ShardSource<'a> {
     shards: &'a [WaitingShard<'a>],
     /// Gets the hits and misses of the calls that no shard repeats.
     counters: &'a Counters,
+    /// The time from which the scripts start.
+    floor: TimeFloor,
     /// See [`JointStep::has_successor`](super::JointStep::has_successor).
     pub(super) has_successor: Cell<bool>,
     has_undone_script: Cell<bool>,
@@ -72,7 +74,11 @@ impl WaitingShard<'_> {
 }
 
 impl<'a> ShardSource<'a> {
-    pub(super) fn new(shards: &'a [WaitingShard<'a>], counters: &'a Counters) -> Self {
+    pub(super) fn new(
+        shards: &'a [WaitingShard<'a>],
+        counters: &'a Counters,
+        floor: TimeFloor,
+    ) -> Self {
         let copies = ShardCopies {
             keys: HashMap::new(),
             sandboxes: shards.iter().map(|_| None).collect(),
@@ -81,6 +87,7 @@ impl<'a> ShardSource<'a> {
         };
         Self {
             shards,
+            floor,
             counters,
             has_successor: Cell::new(false),
             has_undone_script: Cell::new(false),
@@ -93,8 +100,8 @@ impl<'a> ShardSource<'a> {
         self.has_undone_script.get()
     }
 
-    /// Ends a run that counts. The first shard is to remember the time that its scripts have read.
-    pub(super) fn take_shares(&self, mut told_us: Option<i64>) -> Vec<ShardCalls> {
+    /// Ends a run that counts. The shards are to remember the last time that its scripts have read.
+    pub(super) fn take_shares(&self, floor: TimeFloor) -> Vec<ShardCalls> {
         let copies = &mut *self.copies.borrow_mut();
         let mut logged_keys = vec![Vec::new(); self.shards.len()];
         for (key, CopiedKey { shard, is_logged }) in copies.keys.drain() {
@@ -107,8 +114,8 @@ impl<'a> ShardSource<'a> {
                 }
             }
         }
-        let logs = copies.logs.drain(..).zip(logged_keys);
-        logs.map(|(log, keys)| log.finish(keys, told_us.take()))
+        let logs = copies.logs.drain(..).zip(logged_keys).zip(self.shards);
+        logs.map(|((log, keys), shard)| log.finish(keys, Some(shard.view.time().told_after(floor))))
             .collect()
     }
 
@@ -122,7 +129,10 @@ impl<'a> ShardSource<'a> {
         let (at, is_logged) = (at.ok_or(Stop)?, false);
         let shard = &self.shards[at];
         let sandbox = copies.sandboxes[at].get_or_insert_with(|| {
-            let mut sandbox = Box::new(Sandbox::new(shard.view.keyspace.empty_like()));
+            let mut sandbox = Box::new(Sandbox::new(shard.view.keyspace.empty_like(), shard.level));
+            sandbox
+                .scripts
+                .untell_time(shard.view.time().told_after(self.floor));
             sandbox.clock = shard.clock.clone();
             sandbox
         });

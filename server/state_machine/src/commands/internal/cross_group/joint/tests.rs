@@ -49,6 +49,7 @@ fn run_jointly(fixture: &Fixture, lines: &[&str], counters: &Counters) -> Option
             scripts: &fixture.scripts,
             now_ms: fixture.now_ms,
         },
+        level: Level::CURRENT,
         waiters: &fixture.waiters,
         clock: AccessClock::default(),
     };

@@ -26,12 +26,13 @@ use bailiwick_authority::transactions::{
     CallList, Key, MANY_KEYS, PartCalls, Priority, TimePin, TransactionId,
 };
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
-use bailiwick_ids::GroupId;
+use bailiwick_ids::{Feature, GroupId, Level};
 
 pub(super) use try_command::try_calls;
 pub use view::GroupView;
 
 use super::KeyScope;
+use super::calls::parse_call;
 use super::key_hashing::MapByKey;
 use super::part::PartStep;
 use super::router::CallRouter;
@@ -39,7 +40,7 @@ use super::sandbox::{INPUT, Sandbox};
 use super::scratch::run_steps;
 use crate::commands::redis::script::too_many_steps;
 use crate::commands::{
-    CommandError, Handler, QUICK_STEPS, ScriptInput, Scripts, StepBudget, lookup_logged,
+    CommandError, Group, Handler, QUICK_STEPS, ScriptInput, Scripts, StepBudget, lookup_logged,
 };
 use asking::{Inquiry, RemoteCalls};
 use keys::KnownKey;
@@ -76,6 +77,8 @@ pub trait LocalGroups: Send + Sync {
 pub struct RehearsalSetup {
     /// Exactly the decider's steps, with their databases.
     pub steps: Vec<(usize, RequestBuf)>,
+    /// The cluster's level.
+    pub level: Level,
     pub protocol: Protocol,
     pub decider: GroupId,
     pub seed: u64,
@@ -127,6 +130,8 @@ pub struct Prediction {
     pub used: Vec<Vec<Key>>,
     /// True if a script may call `TIME`.
     pub reads_time: bool,
+    /// True if a participant may choose IDs of a stream, which then have to agree with that time.
+    pub needs_pins: bool,
 }
 
 /// The result of [`Rehearsal::run`].
@@ -353,7 +358,7 @@ impl Rehearsal {
 
     /// The decider's surroundings, without keys.
     fn sandbox(&mut self, steps: &[PartStep<'_>], is_quick: bool) -> Sandbox {
-        let mut sandbox = Sandbox::new(self.basis(self.setup.decider).scratch());
+        let mut sandbox = Sandbox::new(self.basis(self.setup.decider).scratch(), self.setup.level);
         for step in steps {
             sandbox.keyspace.raise_databases(step.database + 1);
             sandbox.allow_for(step.args.iter());
@@ -500,7 +505,12 @@ impl Rehearsal {
         }
         calls.remove(&self.setup.decider);
         let large = self.keys.iter().filter(|it| it.1.is_large);
+        let writes_stream =
+            |call| parse_call(call).is_ok_and(|(it, _)| it.group == Group::Stream && it.is_write());
         Prediction {
+            needs_pins: record.reads_time
+                && self.setup.level.has(Feature::TIME_FLOORS)
+                && calls.values().flat_map(|it| &it.calls).any(writes_stream),
             calls,
             whole: self.whole.clone(),
             large: large.map(|it| it.0.clone()).collect(),

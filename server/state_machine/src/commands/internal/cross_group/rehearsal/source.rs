@@ -295,10 +295,12 @@ impl RunState<'_> {
     fn run_here(&mut self, group: GroupId, call: &KeyCall) -> Result<CallReply, CommandError> {
         let rehearsal = &*self.rehearsal;
         let basis = rehearsal.basis(group);
-        let (sandbox, loaded) = self
-            .sandboxes
-            .entry(group)
-            .or_insert_with(|| (Sandbox::new(basis.scratch()), SetOfKeys::default()));
+        let (sandbox, loaded) = self.sandboxes.entry(group).or_insert_with(|| {
+            (
+                Sandbox::new(basis.scratch(), rehearsal.setup.level),
+                SetOfKeys::default(),
+            )
+        });
         for key in keys_of(call) {
             if loaded.insert(key.into())
                 && let Some(entries) = rehearsal.keys.get(key).and_then(|it| it.entries.as_ref())

@@ -76,7 +76,7 @@ fn answer(
     };
     let (mut basis, wanted) = (GroupBasis::of(view), BTreeMap::from_iter(request.wanted));
     let (mut answer, mut writes) = (TryAnswer::default(), Vec::new());
-    let mut sandbox = Sandbox::new(basis.scratch());
+    let mut sandbox = Sandbox::new(basis.scratch(), ctx.level);
     for key in keys.iter() {
         let entries = overlay.read(view, key, request.priority, &mut basis);
         entries
