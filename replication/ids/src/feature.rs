@@ -284,4 +284,6 @@ impl Feature {
     pub const LOCKS_DEFER_EXPIRY: Self = Self(Level::V9);
     /// Loans and verdicts carry the time that scripts have read, and `XADD *` does not fall behind it.
     pub const TIME_FLOORS: Self = Self(Level::V9);
+    /// A decider commits only verdicts for which there is room in memory and on the participants' disks.
+    pub const VERDICT_ROOM: Self = Self(Level::V9);
 }

@@ -87,6 +87,15 @@ pub struct PartCalls {
     pub open_prefixes: Vec<Key>,
 }
 
+/// The room for the verdicts of an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VerdictRoom {
+    /// The longest verdict for which there is memory.
+    pub max_bytes: usize,
+    /// The disk space that each participant keeps for its verdict. A participant gets only its own.
+    pub promised: Vec<usize>,
+}
+
 /// What a rehearsal asks of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TryRequest {
@@ -185,6 +194,7 @@ call_field! { KeyCall: database, is_resp3, is_scripted, seed, words }
 call_field! { CallReply: reply, work, has_changed, has_removed }
 call_field! { CallList: keys, calls, replies }
 call_field! { CallsHead: told_us, calls }
+call_field! { VerdictRoom: max_bytes, promised }
 call_field! { TimePin: steady_ms, told_us, last_write }
 call_field! {
     PartCalls: seed, pin, reads_time, value_bytes, key_counts, own, borrowed; open_prefixes

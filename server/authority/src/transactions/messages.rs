@@ -6,7 +6,7 @@ use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{ClockOffset, WatchState};
 
 use super::calls::CallField;
-use super::{CallReply, PartCalls, Priority, TimePin, TransactionId};
+use super::{CallReply, PartCalls, Priority, TimePin, TransactionId, VerdictRoom};
 
 /// The longest loan, and the longest change of a group's lent keys, below level 8.
 pub const MAX_LOAN_BYTES: usize = 16 << 20;
@@ -20,6 +20,7 @@ const BATCH: u8 = 2;
 /// Tags of the optional fields at the end of a part.
 const BEFORE_LOANS: u8 = 1;
 const CALLS: u8 = 2;
+const ROOM: u8 = 3;
 
 /// The encoded verdicts for the other participants.
 type SharedVerdicts<'a> = Vec<(GroupId, &'a [u8])>;
@@ -59,6 +60,8 @@ pub struct TransactionPart<'a> {
     pub batch: Option<BatchMarks<'a>>,
     /// From level 8: set if large values are to stay in their groups.
     pub calls: Option<PartCalls>,
+    /// From level 9: set for a decider that borrows, and for a participant that is to promise room.
+    pub room: Option<VerdictRoom>,
 }
 
 /// What the coordinator knows about a batch: a byte of flags for each step and each key of a part.
@@ -135,6 +138,9 @@ pub enum PartReport<'a> {
     Undone { step: usize, error: &'a [u8] },
     /// The keys are firmly reserved. From level 9, the group adds its clock offset.
     Held(TimePin, Option<ClockOffset>),
+    /// Some verdicts are too long for the [room](VerdictRoom::promised). Has the size of each of these, and 0
+    /// for the others.
+    NeedsRoom(Vec<usize>),
 }
 
 /// How an attempt ends for a participant.
@@ -224,6 +230,10 @@ impl<'a> TransactionPart<'a> {
             out.push(CALLS);
             put_bytes(out, &calls.encoded());
         }
+        if let Some(room) = &self.room {
+            out.push(ROOM);
+            put_bytes(out, &room.encoded());
+        }
         bytes
     }
 
@@ -266,6 +276,7 @@ impl<'a> TransactionPart<'a> {
                 match tag {
                     BEFORE_LOANS => part.before_loans_ms = Some(i64::read(field)?),
                     CALLS => part.calls = Some(PartCalls::read(field)?),
+                    ROOM => part.room = Some(VerdictRoom::read(field)?),
                     _ => return Err(DecodeError::Malformed(reader.at())),
                 }
             }
@@ -325,6 +336,10 @@ impl<'a> PartReport<'a> {
             }
             Self::Mismatch { lacks_memory } => out.extend([17, u8::from(*lacks_memory)]),
             Self::NeedsAllKeys => out.push(18),
+            Self::NeedsRoom(sizes) => {
+                out.push(21);
+                sizes.write(out);
+            }
             Self::Undone { step, error } => {
                 out.push(19);
                 step.write(out);
@@ -369,6 +384,7 @@ impl<'a> PartReport<'a> {
             [16] => take_list(reader, Reader::string).map(Self::Large),
             [17] => bool::read(reader).map(|lacks_memory| Self::Mismatch { lacks_memory }),
             [18] => Ok(Self::NeedsAllKeys),
+            [21] => CallField::read(reader).map(Self::NeedsRoom),
             [19] => Ok(Self::Undone {
                 step: reader.length()?,
                 error: reader.string()?,

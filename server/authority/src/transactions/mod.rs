@@ -33,7 +33,7 @@ use bytes::Bytes;
 
 pub use calls::{
     CallList, CallReply, CallsHead, Key, KeyCall, MANY_KEYS, PartCalls, SMALL_VALUE_BYTES, TimePin,
-    TryAnswer, TryRequest, max_loan_bytes,
+    TryAnswer, TryRequest, VerdictRoom, max_loan_bytes,
 };
 pub use function_holds::HELD_FUNCTIONS;
 pub use ids::{Priority, TransactionId};
@@ -157,6 +157,15 @@ impl Transactions {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
+    }
+
+    /// The disk space that is kept for the verdicts of prepared attempts.
+    #[must_use]
+    pub fn promised_bytes(&self) -> u64 {
+        self.prepared
+            .values()
+            .filter_map(|it| it.writes.promised_bytes)
+            .sum()
     }
 
     fn count_memory(&self) -> usize {

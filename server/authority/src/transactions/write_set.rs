@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! write set = fence | events | count change* | mark of a full prefix* | (record | GONE u8 database key)*
-//! change    = 0 | 1 database | 2 database database | 3 id fence | 4 id prefix | 5 time floor
+//! change    = 0 | 1 database | 2 database database | 3 id fence | 4 id prefix | 5 time floor | 6 promise
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,9 @@ use crate::record::{
     GONE, full_mark, put_key_item, put_record_within, take, take_bytes, take_record, take_varint,
 };
 
-/// Stands for [`WriteSet::time_floor`] among the changes of databases.
+/// These stand for fields of a [`WriteSet`] among its changes of databases.
 const TIME_FLOOR: u64 = 5;
+const PROMISE: u64 = 6;
 
 /// The new state of one key.
 #[derive(Clone, Debug)]
@@ -106,6 +107,8 @@ pub struct WriteSet {
     pub full: BTreeMap<Box<[u8]>, Fullness>,
     /// From level 9, in a loan or a verdict: that of the group that sends it.
     pub time_floor: Option<TimeFloor>,
+    /// From level 9, in prepared writes: the disk space that is kept for their verdict.
+    pub promised_bytes: Option<u64>,
     /// Only on a node with Redis replicas, so neither encoded nor digested.
     pub effects: Option<Box<PreparedEffects>>,
 }
@@ -138,7 +141,10 @@ impl WriteSet {
         let mut out = Vec::new();
         put_varint(&mut out, self.fence);
         put_bytes(&mut out, &self.events);
-        let numbers = [(TIME_FLOOR, self.time_floor.map(|it| it.0.cast_unsigned()))];
+        let numbers = [
+            (TIME_FLOOR, self.time_floor.map(|it| it.0.cast_unsigned())),
+            (PROMISE, self.promised_bytes),
+        ];
         let numbers = numbers
             .iter()
             .filter_map(|(kind, it)| Some([*kind, (*it)?]));
@@ -179,6 +185,7 @@ impl WriteSet {
                 TIME_FLOOR => {
                     set.time_floor = Some(TimeFloor(take_varint(rest).ok()?.cast_signed()))
                 }
+                PROMISE => set.promised_bytes = Some(take_varint(rest).ok()?),
                 kind => set
                     .databases
                     .push(DatabaseChange::take(kind, rest, databases)?),

@@ -1,16 +1,16 @@
 //! What both kinds of attempts share: the commands for the groups, and what their answers mean.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{
     BatchMarks, CallList, Key, Loan, MANY_KEYS, PartCalls, PartReport, Priority, TimePin,
-    TransactionId, TransactionPart, Verdict,
+    TransactionId, TransactionPart, Verdict, VerdictRoom,
 };
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::{CommandError, PartCommand, reply_extent};
 
 use super::GroupAccess;
@@ -36,6 +36,10 @@ pub(super) struct TransactionAttempt<'a, G> {
     pub(super) predictor: &'a Predictor,
     /// Those of the census, if there is one.
     pub(super) open_prefixes: &'a [Key],
+    /// The longest loan or verdict.
+    pub(super) max_loan_bytes: usize,
+    /// The disk space that participants are to keep for their verdicts.
+    pub(super) promises: &'a BTreeMap<GroupId, usize>,
     /// The limit for all values and replies that the decider borrows.
     pub(super) max_borrowed_bytes: usize,
     /// Their size, once the participants have answered.
@@ -56,6 +60,8 @@ pub(super) enum Setback {
     Missing(Vec<Box<[u8]>>),
     /// This group's keys are too large to be lent, or the decider's changes to be sent back.
     TooLarge(GroupId),
+    /// The verdicts for these participants need so much room on their disks.
+    NeedsRoom(Vec<(GroupId, usize)>),
     /// These keys are better called than lent.
     Large(Vec<Box<[u8]>>),
     /// The calls were predicted wrongly, or could not be predicted.
@@ -137,6 +143,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             }
         }
         part.lent = to.lent.len();
+        part.room = self.room_for(to);
         let own_time = self.decider_time.filter(|it| it.0 == to.group);
         part.before_loans_ms = own_time.map(|it| it.1);
         part.is_one_command = self.plan.is_one_command;
@@ -146,6 +153,25 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         });
         self.groups
             .send(to.group, &part_command(command, &part, to.keys(), &words))
+    }
+
+    fn room_for(&self, to: &Assignment<'_>) -> Option<VerdictRoom> {
+        let (participants, max_bytes) = (&self.plan.participants, self.max_loan_bytes);
+        let promise = |it: &Assignment<'_>| self.promises.get(&it.group).copied();
+        if to.group != self.plan.decider.group {
+            return promise(to).map(|bytes| VerdictRoom {
+                max_bytes,
+                promised: vec![bytes],
+            });
+        }
+        let borrows = participants.iter().any(|it| !it.lent.is_empty());
+        (borrows && self.groups.level().has(Feature::VERDICT_ROOM)).then(|| VerdictRoom {
+            max_bytes,
+            promised: participants
+                .iter()
+                .map(|it| promise(it).unwrap_or(0))
+                .collect(),
+        })
     }
 
     /// Whether it is so large that the decider would probably answer with [`Setback::UnknownDelay`].
@@ -269,6 +295,10 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
                 Setback::Excluded(keys.into_iter().map(Box::from).collect())
             }
             PartReport::TooLarge => Setback::TooLarge(from.group),
+            PartReport::NeedsRoom(sizes) => {
+                let groups = self.plan.participants.iter().map(|it| it.group);
+                Setback::NeedsRoom(groups.zip(sizes).filter(|it| it.1 > 0).collect())
+            }
             PartReport::Aborted => Setback::Overtaken,
             PartReport::Outdated => Setback::Outdated,
             PartReport::UnknownDelay(time_ms) => Setback::UnknownDelay(from.group, time_ms),

@@ -205,6 +205,7 @@ impl<'a, G: GroupAccess> BatchRun<'a, G> {
                 Setback::Missing(keys) if !self.admits(&keys) => {
                     self.cut_steps(RequestStep::finds_keys)
                 }
+                Setback::NeedsRoom(_) => self.cut_steps(may_be_central),
                 Setback::TooLarge(group) => {
                     large.push(group);
                     continue;

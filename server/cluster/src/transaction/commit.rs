@@ -20,6 +20,7 @@ use super::attempt::{AttemptResult, Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
 use super::silence::{NEAR_SILENCE, finish_before, finish_within};
 use super::{Distance, GroupAccess};
+use crate::routing::fan_out::error_of;
 
 pub(super) const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
@@ -93,6 +94,10 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             let sent = participants.iter().map(|it| self.send(prepare, it, &[]));
             self.gather(participants, Vec::from_iter(sent)).await
         };
+        let prepared = match prepared {
+            Ok(answers) => self.confirm_promises().await.map(|()| answers),
+            failed => failed,
+        };
         let mut answers = match prepared {
             Ok(answers) => answers,
             Err(setbacks) => {
@@ -149,6 +154,22 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 move_sources,
             },
         ))
+    }
+
+    /// Has each participant that has promised room log a write, which its leader refuses if the disk
+    /// lacks that room. A verdict could not be refused any more.
+    async fn confirm_promises(&self) -> Result<(), Vec<Setback>> {
+        let groups = self.plan.participants.iter().map(|it| it.group);
+        for group in groups.filter(|it| self.promises.contains_key(it)) {
+            let outcome = self
+                .groups
+                .send(group, &RequestBuf::of([&b"_KEEPROOM"[..]]))
+                .await;
+            if let Some(error) = error_of(&outcome.replies) {
+                return Err(vec![self.name_shortage(Setback::Failed(group, error), &[])]);
+            }
+        }
+        Ok(())
     }
 
     /// Gives the decider the scripts and functions that the steps call by name.

@@ -44,6 +44,11 @@ const MAX_BORROWED_BYTES: usize = 64 << 20;
 const MAX_BATCH_BORROWED_BYTES: usize = 8 << 20;
 /// A group that has more to lend becomes the decider, if that helps.
 const SMALL_LOAN_BYTES: usize = 256 << 10;
+/// A loan up to this size is made however little memory is free.
+const LEAST_MAX_LOAN_BYTES: usize = 16 << 20;
+/// The memory that a value takes on its way between groups, in multiples of its size: it is read,
+/// encoded, sent, logged and decoded. A snapshot takes half of that.
+const LOAN_COPIES: usize = 8;
 /// Number of snapshots of near groups that may fail before a read takes locks.
 const MAX_SNAPSHOTS: u32 = 3;
 /// Number of hints that are followed without a pause, and before the directory is asked again.
@@ -148,7 +153,9 @@ pub(super) struct Coordinator<'a, G> {
     pub(super) effort: Effort,
     /// The level whose limits apply.
     level: Level,
+    /// The limit for the loans of the next attempt, and the highest one that memory and level allow.
     loan_bytes: usize,
+    max_loan_bytes: usize,
     /// What the last attempt has borrowed.
     borrowed_bytes: Cell<usize>,
     /// The discoveries that count towards [`MAX_DISCOVERIES`].
@@ -225,8 +232,15 @@ pub async fn run<G: GroupAccess>(
 
 impl<'a, G: GroupAccess> Coordinator<'a, G> {
     pub(super) fn new(groups: &'a G, request: TransactionRequest<'a>) -> Self {
+        let level = groups.level();
+        let copies = LOAN_COPIES / (1 + usize::from(request.only_reads()));
+        let spare_bytes = groups
+            .spare_memory_bytes()
+            .filter(|_| level.has(Feature::VERDICT_ROOM));
+        let fitting_bytes = spare_bytes.map_or(usize::MAX, |it| LEAST_MAX_LOAN_BYTES + it / copies);
         Self {
             groups,
+            max_loan_bytes: max_loan_bytes(level).min(fitting_bytes),
             snapshots_left: if request.only_reads() {
                 MAX_SNAPSHOTS
             } else {
@@ -245,7 +259,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             },
             request,
             priority: None,
-            level: groups.level(),
+            level,
             borrowed_bytes: Cell::new(0),
             counted_discoveries: 0,
             effort: Effort::default(),
@@ -343,7 +357,8 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         outline.note_involved(request, outcomes);
         let predictor = &self.findings.predictor;
         let sent_bytes = self.bytes + predictor.call_bytes();
-        let travel_ms = (sent_bytes + self.borrowed_bytes.get()) / BYTES_PER_MS;
+        let verdict_bytes: usize = self.findings.promises.values().sum();
+        let travel_ms = (sent_bytes + self.borrowed_bytes.get() + verdict_bytes) / BYTES_PER_MS;
         let work_ms = (self.findings.keys.len() + predictor.calls().count()) / USES_PER_MS;
         self.effort.is_snapshot = self.snapshots_left > 0;
         if !request.is_batch
@@ -382,7 +397,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             database: request.database(),
             loan_bytes: match &predictor.forecast {
                 // Small values are not worth another decider, which takes another rehearsal.
-                Some(it) if it.prediction.whole.is_empty() => max_loan_bytes(self.level),
+                Some(it) if it.prediction.whole.is_empty() => self.max_loan_bytes,
                 _ => self.loan_bytes,
             },
             policies: plan.policies,
@@ -398,9 +413,13 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             open_prefixes: &self.findings.census.open_prefixes,
             max_borrowed_bytes: match self.level.has(Feature::TRANSACTION_CALLS) {
                 true if request.is_batch => MAX_BATCH_BORROWED_BYTES,
-                true => max_loan_bytes(self.level).saturating_sub(sent_bytes),
+                true => max_loan_bytes(self.level)
+                    .saturating_sub(sent_bytes)
+                    .min(self.max_loan_bytes),
                 false => MAX_BORROWED_BYTES,
             },
+            max_loan_bytes: self.max_loan_bytes,
+            promises: &self.findings.promises,
             borrowed_bytes: &self.borrowed_bytes,
         };
         if predictor.needs_rehearsal(&plan) {
@@ -614,6 +633,11 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 // The predictor has dealt with these.
                 Setback::Large(_) | Setback::Mismatch { .. } | Setback::Undone { .. } => {}
                 Setback::TooLarge(group) => large.push(group),
+                Setback::NeedsRoom(sizes) => {
+                    // The values may grow until the next attempt.
+                    let promises = sizes.into_iter().map(|(group, it)| (group, it + it / 8));
+                    self.findings.promises.extend(promises);
+                }
                 Setback::UnknownDelay(group, time_ms) => {
                     (self.decider_time, self.late_decider) = (Some((group, time_ms)), Some(group));
                     // Reservations have to last from one such slow attempt to the next.
@@ -762,16 +786,24 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
     ) -> Result<(), Ending> {
         let (decider, lenders) = (outline.involved[0], &outline.lenders[..]);
         let is_first = self.findings.decider.is_none() && large.len() == 1;
-        if !is_first && self.loan_bytes < max_loan_bytes(self.level) {
-            self.loan_bytes = max_loan_bytes(self.level);
+        if !is_first && self.loan_bytes < self.max_loan_bytes {
+            self.loan_bytes = self.max_loan_bytes;
             return Ok(());
         }
         self.tried
-            .extend((self.loan_bytes == max_loan_bytes(self.level)).then_some(decider));
+            .extend((self.loan_bytes == self.max_loan_bytes).then_some(decider));
         // What is too large for the decider are the changes of borrowed keys.
         let candidates = if large == [decider] { lenders } else { large };
         let next = candidates.iter().find(|it| !self.tried.contains(it));
         let error = match self.level.has(Feature::TRANSACTION_CALLS) {
+            _ if self.max_loan_bytes < max_loan_bytes(self.level) => {
+                CommandError::composed(format!(
+                    "OOM The request would copy more than {} MiB of values between groups, which is all that \
+                 maxmemory leaves room for; raise that, give its keys one prefix or hash tag, or move the \
+                 data in parts. Nothing was done",
+                    self.max_loan_bytes >> 20
+                ))
+            }
             true => TOO_LARGE_TO_MOVE,
             false => TOO_LARGE,
         };

@@ -116,6 +116,11 @@ pub trait GroupAccess {
         self.pause(limit)
     }
 
+    /// The memory that this node can give to values on their way; `None` if it has no limit.
+    fn spare_memory_bytes(&self) -> Option<usize> {
+        None
+    }
+
     /// How far a group is.
     fn distance(&self, group: GroupId) -> Distance;
 

@@ -48,6 +48,8 @@ pub(super) struct Findings {
     pub(super) child_homes: BTreeMap<Box<[u8]>, GroupId>,
     /// A group whose keys are too large to be lent.
     pub(super) decider: Option<GroupId>,
+    /// The disk space that participants are to keep for long verdicts.
+    pub(super) promises: BTreeMap<GroupId, usize>,
     /// Empty unless a step is about all keys.
     pub(super) census: Census,
     pub(super) predictor: Predictor,

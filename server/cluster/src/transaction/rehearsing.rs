@@ -238,6 +238,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             priority,
             policies,
             planned_rules,
+            max_loan_bytes: self.max_loan_bytes,
             lacks_memory: self.predictor.lacks_memory,
             pins,
             homes: keys.clone().map(|it| (it.name.into(), it.group)).collect(),

@@ -19,6 +19,7 @@ use bailiwick_state_machine::state::State;
 use parking_lot::RwLock;
 
 use super::clock::{GroupClock, Guide, GuideCheck, KnownTime, boot_ns};
+use super::disk::space::PromisedSpace;
 use super::disk::stall::StallWatch;
 use super::leases::ReaderPort;
 use super::memory::GroupMemory;
@@ -45,6 +46,7 @@ pub struct Shared {
     pub(super) tuning: ArcSwap<Tuning>,
     pub(super) totals: Totals,
     pub(super) memory: GroupMemory,
+    pub(super) promised_space: PromisedSpace,
     pub(super) standing: Standing,
     /// The write to the log that is under way.
     pub(super) stall: StallWatch,
@@ -103,6 +105,10 @@ impl Shared {
             tier: super::tier::GroupTier::of(&state),
             failure_log: None,
             memory: GroupMemory::new(hooks.memory.clone(), state.memory_bytes()),
+            promised_space: PromisedSpace::new(
+                hooks.disk_space.clone(),
+                state.authority.transactions.promised_bytes(),
+            ),
             state: StateLock::new(state),
             tuning: ArcSwap::from_pointee(tuning),
             totals: Totals::default(),

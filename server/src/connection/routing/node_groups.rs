@@ -293,6 +293,16 @@ impl GroupAccess for NodeGroups {
         (core.host()?.cluster().nodes.len() > 1).then(|| core.group_name(group))
     }
 
+    fn spare_memory_bytes(&self) -> Option<usize> {
+        let replicas = &self.worker.node.core.group_replicas;
+        let (limit, used) = (
+            replicas.tuning().max_memory_bytes,
+            replicas.memory().used_bytes(),
+        );
+        // A node may take half as much again as its limit for work in progress.
+        (limit > 0).then(|| limit.saturating_add(limit / 2).saturating_sub(used) as usize)
+    }
+
     fn distance(&self, group: GroupId) -> Distance {
         let core = &self.worker.node.core;
         match core

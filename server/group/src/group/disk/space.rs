@@ -18,11 +18,12 @@
 //!
 //! Invariants:
 //! * The log leaves free what a claimed file still needs.
+//! * Requests leave free what groups have [promised](PromisedSpace) to verdicts of transactions.
 //! * Claimed files are written at the same time only if all of them fit.
 //! * A claimed file fails before it takes the last free space, which trimming needs.
 
 use std::io;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -57,6 +58,8 @@ pub struct DiskSpace {
     /// Held while room is made.
     making_room: Mutex<()>,
     pub(super) lacks_files: AtomicBool,
+    /// The sum of all [`PromisedSpace`].
+    promised_bytes: AtomicU64,
     /// Wakes the thread that syncs the log of these groups.
     pub(crate) sync_requests: ChangeSignal,
     /// The writes to this disk that hold up no group.
@@ -242,6 +245,43 @@ impl Host {
             (self.wal.reserve_bytes()).saturating_add(HEADROOM_BYTES + checkpoint_bytes(groups));
         let needed = kept.saturating_add(bytes.saturating_mul(2));
         needed.saturating_sub(self.wal.free_bytes().unwrap_or(u64::MAX))
+    }
+}
+
+/// The space that a group keeps for the verdicts of its prepared transactions.
+pub(crate) struct PromisedSpace {
+    space: Arc<DiskSpace>,
+    bytes: AtomicU64,
+}
+
+impl PromisedSpace {
+    pub(crate) fn new(space: Arc<DiskSpace>, bytes: u64) -> Self {
+        space.promised_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Self {
+            space,
+            bytes: bytes.into(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn set(&self, bytes: u64) {
+        if self.bytes.load(Ordering::Relaxed) != bytes {
+            let change = bytes.wrapping_sub(self.bytes.swap(bytes, Ordering::Relaxed));
+            self.space
+                .promised_bytes
+                .fetch_add(change, Ordering::Relaxed);
+        }
+    }
+
+    /// That of all groups on the disk.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.space.promised_bytes.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for PromisedSpace {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 

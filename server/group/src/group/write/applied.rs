@@ -51,6 +51,8 @@ impl Shared {
         self.totals.add(counters);
         self.hooks.cluster_level.raise(state.level);
         self.memory.note(state.memory_bytes());
+        self.promised_space
+            .set(state.authority.transactions.promised_bytes());
         self.note_tier_rules(state);
         self.publish_events(group, counters);
         let mut served = Vec::new();

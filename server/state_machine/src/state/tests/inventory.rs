@@ -88,8 +88,9 @@ const _: fn(State, Record<'_>, WriteSet) = |state, record, write_set| {
         full: _,
         // Stays on its node.
         effects: _,
-        // Belongs to the group.
+        // These belong to the group.
         time_floor: _,
+        promised_bytes: _,
     } = write_set;
 };
 

@@ -578,7 +578,7 @@ impl Runtime {
         if self.stuck.is_some() {
             return;
         }
-        let bytes = self.member.waiting_bytes();
+        let bytes = self.member.waiting_bytes() + self.shared.promised_space.total_bytes();
         let lack = |room: Result<(), WalError>| room.err().filter(WalError::is_refusal);
         let for_requests = lack(self.wal.has_room(bytes));
         // With a margin, and second: a leader that cannot take ordinary requests has to know that it

@@ -12,6 +12,7 @@
 //! - `_HOLD part 0 FUNCTIONS` makes calls of functions wait, for the part's patience at most.
 //! - `_TRY request numkeys key..` answers the calls of a rehearsal, without any effect.
 //! - `_CALLS head numkeys key.. word..` runs a shard's calls in a joint commit.
+//! - `_KEEPROOM` does nothing. A leader refuses it if its disk cannot keep the promises of room.
 //! - `_FORGET [id group..]` drops verdicts that were applied, and reservations that are over.
 //!
 //! The first three reply with an array: the replies of the steps, if they count, and a
@@ -63,7 +64,7 @@ pub use whole_group::needs_whole_groups;
 
 use super::authority::{MALFORMED, group_at};
 use crate::commands::flags::{
-    INTERNAL, KEEPS_KEYS, LEVEL_7, LEVEL_8, ORDERED, READONLY, UNSYNCED, WRITE,
+    INTERNAL, KEEPS_KEYS, LEVEL_7, LEVEL_8, LEVEL_9, ORDERED, READONLY, UNSYNCED, WRITE,
 };
 use crate::commands::{
     Change, Command, CommandError, CountersMark, DEFAULT, Family, Flag, Group, Keys, Outcome,
@@ -72,7 +73,7 @@ use crate::commands::{
 use bailiwick_authority::authority::Share;
 use bailiwick_authority::transactions::{
     CommitRecord, HELD_FUNCTIONS, PartReport, PreparedPart, Priority, RESERVED_MS, RivalQuestion,
-    TimePin, TransactionId, Verdict, WriteSet, max_loan_bytes,
+    TimePin, TransactionId, Verdict, VerdictRoom, WriteSet, max_loan_bytes,
 };
 use discovery::run_decisive;
 use install::{highest_database, install};
@@ -81,6 +82,9 @@ use scratch::{Scratch, read_step};
 
 const DISOWNED: CommandError =
     CommandError::text("TRYAGAIN the transaction is left to PREFIX RECLAIM; repeat that order");
+
+/// A verdict up to this size needs no promise, since it may use the disk's reserve.
+const UNPROMISED_BYTES: usize = 1 << 20;
 
 const PART: Family = Family {
     arity: -3,
@@ -153,6 +157,13 @@ pub(crate) static COMMANDS: &[Command] = &[
             Pages::OF_CALLS,
             joint::apply_calls,
         )
+    },
+    Command {
+        name: "_keeproom",
+        arity: 1,
+        flags: WRITE | INTERNAL | LEVEL_9 | KEEPS_KEYS | UNSYNCED,
+        keys: Keys::None,
+        ..PART.write(Change::Any, Returns::Short, Pages::None, keep_room)
     },
     Command {
         name: "_release",
@@ -422,7 +433,9 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             return part.report_only(&PartReport::TooLarge, start, out);
         };
         residency::check_listings(ctx.authority, &part, &replies)?;
-        let writes = scratch.into_writes(&part, (ctx.keyspace, ctx.level))?.0;
+        let mut writes = scratch.into_writes(&part, (ctx.keyspace, ctx.level))?.0;
+        let promised = part.head.room.as_ref().and_then(|it| it.promised.first());
+        writes.promised_bytes = promised.map(|it| *it as u64);
         let unread = batch::unread_streams(ctx, &part, &writes);
         if !unread.is_empty() {
             return part.report_only(&PartReport::Excluded(unread), start, out);
@@ -530,8 +543,9 @@ fn commit(
     }
     let mut sent = (lent.iter().flat_map(|it| &it.writes)).filter_map(|it| it.entry.as_ref());
     (ctx.counters.damage).check(|| sent.try_for_each(Entry::verify))?;
+    let max_bytes = head.room.as_ref().map_or(usize::MAX, |it| it.max_bytes);
     let verdict = |(set, loan): (&WriteSet, _)| {
-        let changes = set.encode(max_loan_bytes(ctx.level))?;
+        let changes = set.encode(max_bytes.min(max_loan_bytes(ctx.level)))?;
         Some(residency::commit_for(ctx.authority, part, loan, &changes))
     };
     let Some(verdicts) = lent
@@ -545,6 +559,15 @@ fn commit(
             .map(|()| false);
     };
     levels::check_changes(&lent, &head.loans, ctx.level)?;
+    if let Some(sizes) = head
+        .room
+        .as_ref()
+        .and_then(|it| unpromised_sizes(it, &verdicts))
+    {
+        return part
+            .report_only(&PartReport::NeedsRoom(sizes), start, out)
+            .map(|()| false);
+    }
     part.report(
         &PartReport::Committed(verdicts.iter().map(Vec::as_slice).collect()),
         out,
@@ -565,6 +588,25 @@ fn commit(
     }
     ctx.counters.key_changes.note_transaction(head.id);
     Ok(true)
+}
+
+/// The sizes for [`PartReport::NeedsRoom`]; `None` if all verdicts have room.
+fn unpromised_sizes(room: &VerdictRoom, verdicts: &[Vec<u8>]) -> Option<Vec<usize>> {
+    let sizes = verdicts
+        .iter()
+        .zip(&room.promised)
+        .map(
+            |(verdict, promised)| match verdict.len() > UNPROMISED_BYTES.max(*promised) {
+                true => verdict.len(),
+                false => 0,
+            },
+        );
+    sizes.clone().any(|it| it > 0).then(|| sizes.collect())
+}
+
+fn keep_room(_: &mut WriteContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    out.ok();
+    Ok(())
 }
 
 fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

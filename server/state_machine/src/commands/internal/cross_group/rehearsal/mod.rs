@@ -88,6 +88,8 @@ pub struct RehearsalSetup {
     /// For each central key of the plan that has a rule `WITHIN`: its group, and the rule's prefix.
     pub planned_rules: BTreeSet<(GroupId, Key)>,
     pub lacks_memory: bool,
+    /// The size beyond which it fetches no value, since the attempt could not borrow that.
+    pub max_loan_bytes: usize,
     pub pins: BTreeMap<GroupId, TimePin>,
     /// The keys that the plan has taken into account.
     pub homes: BTreeMap<Key, GroupId>,
@@ -469,7 +471,7 @@ impl Rehearsal {
         };
         match record.interruption.take() {
             // Without calls or unnamed keys there is nothing to predict that would be worth a large value.
-            _ if record.lacks_whole && (has_calls() || finds_whole()) => {
+            _ if record.lacks_whole && (has_calls() || finds_whole()) && self.may_fetch_whole() => {
                 Some(self.ask(&record, BTreeSet::new()))
             }
             Some(Interruption::Report(progress)) => Some(progress),
@@ -478,6 +480,14 @@ impl Rehearsal {
             }
             None => Some(Progress::Done(self.prediction(record))),
         }
+    }
+
+    fn may_fetch_whole(&self) -> bool {
+        let known = self.whole.iter().filter_map(|key| self.keys.get(key));
+        let sizes = known
+            .filter(|it| it.entries.is_none())
+            .filter_map(|it| it.bytes);
+        sizes.sum::<usize>() <= self.setup.max_loan_bytes
     }
 
     /// The group of a key that only a wrong guess has led to need not answer.

@@ -68,6 +68,7 @@ impl TwoGroups {
         let step = |line: &&str| (0, with_args(line, |args| RequestBuf::of(args.iter())));
         let mut rehearsal = Rehearsal::new(RehearsalSetup {
             steps: lines.iter().map(step).collect(),
+            max_loan_bytes: usize::MAX,
             level: Level::CURRENT,
             protocol: Protocol::Resp2,
             decider: DECIDER,
