@@ -286,4 +286,6 @@ impl Feature {
     pub const TIME_FLOORS: Self = Self(Level::V9);
     /// A decider commits only verdicts for which there is room in memory and on the participants' disks.
     pub const VERDICT_ROOM: Self = Self(Level::V9);
+    /// Intersections and differences across groups call large sets for the members of a small one.
+    pub const NARROWED_SETS: Self = Self(Level::V9);
 }

@@ -539,6 +539,10 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         let was_wrong = !self.keeps_forecast(&setbacks)
             && (self.findings.predictor).learn(&mut setbacks, self.groups.hints());
         self.effort.mismatches += u32::from(was_wrong);
+        if was_wrong {
+            // The next rehearsal holds the keys, which no snapshot could read.
+            self.snapshots_left = 0;
+        }
         let ending = setbacks.iter().find_map(|setback| match setback {
             Setback::Changed => Some(Ending::Changed),
             Setback::Failed(_, error) if *error == UNPREPARED => None,
@@ -666,7 +670,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 .any(|it| self.groups.distance(*it) == Distance::Far);
             self.snapshots_left = match is_far && !is_expected {
                 true => 0,
-                false => self.snapshots_left - 1,
+                false => self.snapshots_left.saturating_sub(1),
             };
         }
         if self.counted_discoveries > MAX_DISCOVERIES {
@@ -787,6 +791,13 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         let (decider, lenders) = (outline.involved[0], &outline.lenders[..]);
         let is_first = self.findings.decider.is_none() && large.len() == 1;
         if !is_first && self.loan_bytes < self.max_loan_bytes {
+            // Up to here, loans cost less than the further round trips of a rehearsal.
+            if self.level.has(Feature::NARROWED_SETS)
+                && self.request.may_narrow()
+                && self.findings.predictor.begin_narrowing()
+            {
+                return Ok(());
+            }
             self.loan_bytes = self.max_loan_bytes;
             return Ok(());
         }

@@ -29,7 +29,8 @@ const HELD_TRANSACTIONS: u8 = 64;
 /// Number of runs without undeclared keys, such as polls of an empty queue, that end the habit of scattering.
 const IDLE_RUNS: u8 = 16;
 
-/// How the decider gets at the keys of other groups. A transaction only moves to later stages.
+/// How the decider gets at the keys of other groups. A transaction only moves to later stages, unless it
+/// [begins to narrow](Predictor::begin_narrowing).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PredictionStage {
     /// Small values are lent. It is rehearsed only if one is known to be large.
@@ -128,6 +129,15 @@ impl Predictor {
 
     pub(super) fn reach(&mut self, stage: PredictionStage) {
         self.stage = self.stage.max(stage);
+    }
+
+    /// Lets a request that would only lend make calls after all. False if it could already.
+    pub(super) fn begin_narrowing(&mut self) -> bool {
+        let is_new = !std::mem::replace(&mut self.may_make_calls, true);
+        if is_new {
+            self.stage = PredictionStage::Rehearsed;
+        }
+        is_new
     }
 
     /// Has the known keys held, as Redis would keep them from other clients during so long a script.

@@ -9,8 +9,8 @@ use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::{Feature, GroupId, Level};
 use bailiwick_state_machine::commands::{
-    CommandRef, FanOut, Keys, Sources, finds_keys, is_listing, listed_head, needs_whole_groups,
-    reaches_any,
+    CommandRef, FanOut, Keys, Sources, finds_keys, is_listing, listed_head, may_narrow,
+    needs_whole_groups, reaches_any,
 };
 use bailiwick_state_machine::state::Watched;
 
@@ -276,6 +276,11 @@ impl<'a> TransactionRequest<'a> {
         } else {
             !self.only_reads()
         }
+    }
+
+    /// Whether calls could spare a step the loan of a large set.
+    pub(super) fn may_narrow(&self) -> bool {
+        self.steps.iter().any(|it| may_narrow(&it.command)) && !self.concerns_all_keys()
     }
 
     /// Whether it may run on a full disk.

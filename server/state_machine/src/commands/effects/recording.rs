@@ -148,7 +148,7 @@ impl Effects {
         self.with(|recording| recording.sent_as_values.contains(key))
     }
 
-    pub(super) fn send_as_value(&self, key: &[u8]) {
+    pub(crate) fn send_as_value(&self, key: &[u8]) {
         self.with(|recording| recording.sent_as_values.insert(key.into()));
     }
 

@@ -9,11 +9,14 @@ use bailiwick_keyspace::Keyspace;
 
 use super::finds_keys;
 pub(super) use super::listings::{is_listing_call, run_listing};
+use super::part::PartStep;
+use super::scratch::read_step;
 use super::time::keep_told;
 use crate::commands::internal::authority::MALFORMED;
 use crate::commands::internal::limits;
 use crate::commands::redis::memory_usage::estimated_usage;
 use crate::commands::redis::script::{bound_reply, claim_words};
+use crate::commands::reply_end::replace_reply;
 use crate::commands::{
     Command, CommandError, CommandRef, Flag, Handler, Keys, ReadContext, WriteCaller, WriteContext,
     events, lookup_logged, pages,
@@ -195,6 +198,36 @@ pub(super) fn run_calls(
         replies.push(answer);
     }
     Ok(Some(replies))
+}
+
+/// Answers the calls of a snapshot, which only read.
+pub(super) fn read_calls(
+    ctx: &ReadContext<'_>,
+    calls: &[KeyCall],
+) -> Result<Vec<CallReply>, CommandError> {
+    let mut left_bytes = max_loan_bytes(ctx.level);
+    let answer = |call: &KeyCall| {
+        let ((command, request), mut reply) = (parse_call(call)?, Vec::new());
+        let step = PartStep {
+            command,
+            database: call.database,
+            args: request.get(0),
+            marks: 0,
+        };
+        let out = &mut Encoder::limited(&mut reply, protocol_of(call), &left_bytes);
+        if let Err(error) = read_step(ctx, &step, out) {
+            replace_reply(out, 0, &error);
+        }
+        if out.is_cut() {
+            return Err(CommandError::REPLY_TOO_LONG);
+        }
+        left_bytes = left_bytes.saturating_sub(reply.len());
+        Ok(CallReply {
+            reply,
+            ..CallReply::default()
+        })
+    };
+    calls.iter().map(answer).collect()
 }
 
 /// Calls `run` at the time of a pin. `ctx` has a scratch keyspace, which lacks expired keys.

@@ -11,6 +11,7 @@ use bailiwick_keyspace::Keyspace;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::calls::{CallSource, KeyPlace, Stop, parse_call, run_listing};
+use super::part::ParsedPart;
 use super::scope::Deviation;
 use super::{KeyScope, reaches_any};
 use crate::commands::CommandError;
@@ -32,7 +33,28 @@ pub(super) struct LentReplies<'a> {
     pub(super) made: RefCell<Vec<(usize, usize)>>,
 }
 
-impl LentReplies<'_> {
+impl<'a> LentReplies<'a> {
+    /// `None` unless the part was rehearsed. The decider comes with its keyspace and its time.
+    pub(super) fn new(
+        part: &'a ParsedPart<'a>,
+        scope: &'a KeyScope<'a>,
+        decider: (GroupId, &'a Keyspace, i64),
+        step: &'a Cell<usize>,
+    ) -> Option<Self> {
+        let (group, keyspace, now_ms) = decider;
+        Some(Self {
+            calls: part.rehearsed()?,
+            loans: &part.head.loans,
+            scope,
+            group,
+            keyspace,
+            now_ms,
+            step,
+            cursors: vec![Cell::new(0); part.head.loans.len()],
+            made: RefCell::default(),
+        })
+    }
+
     /// Notes a mismatch if calls are left over after the last step, or if a script has read a pinned
     /// time against which the groups have not checked their keys.
     pub(super) fn finish(&self, has_read_time: bool) {

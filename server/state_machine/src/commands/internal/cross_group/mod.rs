@@ -28,6 +28,7 @@ mod lent_replies;
 mod levels;
 mod listings;
 pub(crate) mod lost;
+mod narrowing;
 mod overwrites;
 pub(crate) mod pages;
 mod part;
@@ -54,6 +55,7 @@ pub(crate) use joint::visit_logged_calls;
 pub use joint::{JointResult, JointStep, JointSteps, ShardCalls, WaitingShard};
 pub(crate) use levels::needs_level_8;
 pub use listings::{is_listing, listed_head, reaches_any};
+pub use narrowing::may_narrow;
 pub(crate) use overwrites::overwritten_keys;
 pub use rehearsal::{GroupView, LocalGroups, Prediction, Progress, Rehearsal, RehearsalSetup};
 pub use reply_estimate::reply_extent;
@@ -285,7 +287,17 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     };
     let needs_scratch = part.borrowed().next().is_some()
         || part.steps.iter().any(|it| finds_keys(&it.command, it.args));
-    if needs_scratch {
+    if part.rehearsed().is_some() && !part.head.loans.is_empty() {
+        if !Scratch::new(&part, part.keys, ctx)?.read_with_calls(&part, ctx, out)? {
+            return part.report_only(
+                &PartReport::Mismatch {
+                    lacks_memory: false,
+                },
+                start,
+                out,
+            );
+        }
+    } else if needs_scratch {
         let scratch = Scratch::new(&part, part.keys, ctx)?;
         scratch.read(&part, ctx, out)?;
         let missing = scratch.take_missing();
@@ -300,7 +312,7 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
         versions: part.versions(ctx.keyspace, ctx.now_ms),
         lacks_memory: false,
         has_blocked_move: false,
-        replies: Vec::new(),
+        replies: calls::read_calls(ctx, part.own_calls())?,
     };
     part.report(&report, out);
     Ok(())

@@ -5,9 +5,11 @@
 
 use bailiwick_authority::transactions::max_loan_bytes;
 use bailiwick_frame::{Args, ReplyRef};
+use bailiwick_ids::Feature;
 use bailiwick_keyspace::list::End;
 
 use super::calls::KeyPlace;
+use super::narrowing::may_narrow;
 use super::router::{RoutedCommand, RoutedReply};
 use crate::commands::redis::stream::no_group_to_read;
 use crate::commands::{Command, CommandError, Returns, SourceUse, Sources, Split};
@@ -48,12 +50,15 @@ impl RoutedCommand<'_, '_> {
                 1
             }
             Split::Member => self.move_member(args.arg(1), args.arg(2), args.arg(3))?,
+            _ if may_narrow(command) && self.ctx.level.has(Feature::NARROWED_SETS) => {
+                return self.narrow(command, args, &keys);
+            }
             _ => return self.divide_sources(command, args, &keys),
         };
         Ok(self.encode(|out| out.integer(number)))
     }
 
-    fn count(&mut self, words: &[&[u8]]) -> Result<i64, CommandError> {
+    pub(super) fn count(&mut self, words: &[&[u8]]) -> Result<i64, CommandError> {
         Ok(ReplyRef::integer(&self.piece(words)?).unwrap_or(0))
     }
 

@@ -3,7 +3,7 @@
 //! Large values share their pieces with the group's keyspace, so a step copies what it changes, as it
 //! does during a checkpoint.
 
-use std::cell::{Cell, LazyCell, RefCell};
+use std::cell::{Cell, LazyCell};
 use std::collections::BTreeSet;
 
 use bailiwick_authority::authority::Authority;
@@ -23,6 +23,7 @@ use super::lent_replies::LentReplies;
 use super::levels::TOO_NEW;
 use super::part::{ParsedPart, PartStep, usable_databases};
 use super::router::CallRouter;
+use super::sandbox::Sandbox;
 use super::scope::Deviation;
 use super::time::raise_floor;
 use super::whole_group::{WholeGroup, take_written, track_written};
@@ -200,6 +201,39 @@ impl<'a> Scratch<'a> {
         outcome
     }
 
+    /// Runs rehearsed steps that only read. False if they do not make the predicted calls.
+    pub(super) fn read_with_calls(
+        mut self,
+        part: &ParsedPart<'_>,
+        ctx: &ReadContext<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Result<bool, CommandError> {
+        let (scope, index) = (self.scope.take().ok_or(MALFORMED)?, Cell::new(0));
+        let decider = (ctx.authority.group(), ctx.keyspace, ctx.now_ms);
+        let lent = LentReplies::new(part, &scope, decider, &index).ok_or(MALFORMED)?;
+        let router = CallRouter::new(&lent, lent.calls);
+        let script = ScriptInput {
+            scope: Some(&scope),
+            calls: Some(&router),
+            is_step: true,
+            ..*ctx.script
+        };
+        let mut sandbox = Sandbox::new(self.keyspace, ctx.level);
+        sandbox.clock = ctx.clock.clone();
+        let inner = &mut WriteContext {
+            counters: ctx.counters,
+            ..sandbox.context(ctx.now_ms, None, &script)
+        };
+        part.answer_steps(out, |step, out| {
+            let index = index.replace(index.get() + 1);
+            router.run_step(inner, WriteCaller::CrossGroup, index, step, out)
+        })?;
+        lent.finish(false);
+        self.keyspace = sandbox.keyspace;
+        self.count_accesses(part, ctx);
+        Ok(scope.take_deviation().is_none() && scope.take_missing().is_empty())
+    }
+
     /// Counts the accesses of the steps in the group's keyspace, where eviction looks at them.
     fn count_accesses(&self, part: &ParsedPart<'_>, ctx: &ReadContext<'_>) {
         for found in part.entries(self.own.iter().copied(), ctx.keyspace, ctx.now_ms) {
@@ -274,19 +308,8 @@ impl<'a> Scratch<'a> {
     ) -> Outcome {
         let (group, now_ms, index) = (&*ctx.keyspace, ctx.now_ms, Cell::new(0));
         let rehearsed = part.rehearsed();
-        let lent = rehearsed
-            .zip(self.scope.as_ref())
-            .map(|(calls, scope)| LentReplies {
-                calls,
-                loans: &part.head.loans,
-                scope,
-                group: ctx.authority.group(),
-                keyspace: group,
-                now_ms,
-                step: &index,
-                cursors: vec![Cell::new(0); part.head.loans.len()],
-                made: RefCell::default(),
-            });
+        let decider = (ctx.authority.group(), group, now_ms);
+        let lent = (self.scope.as_ref()).and_then(|it| LentReplies::new(part, it, decider, &index));
         let router = lent.as_ref().map(|it| CallRouter::new(it, it.calls));
         let script = ScriptInput {
             scope: self.scope.as_ref(),
