@@ -15,7 +15,7 @@ use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
 use bailiwick_directory::directory::{Directory, ROOT_GROUP};
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome};
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::{
     GroupView, LocalGroups, Progress, Rehearsal, lookup_logged,
 };

@@ -25,6 +25,7 @@ fn step(fixture: &mut Fixture, budget: u64) -> u64 {
         &fixture.counters,
         (fixture.now_ms, bailiwick_ids::Level::CURRENT),
         budget,
+        &|_| false,
     );
     fixture.keyspace.check_invariants();
     fixture.counters.expired_fields.take()
