@@ -23,7 +23,7 @@ const WARY_ATTEMPTS: u32 = 64;
 /// How a script behaved when it was last rehearsed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ScriptHabit {
-    /// Positive if it used undeclared keys, and several groups. Runs without such keys count it down.
+    /// Positive if it used undeclared keys, and several groups. Runs in one group count it down.
     pub(super) scatters_left: u8,
     /// True if it listed the keys of all groups.
     pub(super) lists: bool,

@@ -26,8 +26,9 @@ use super::request::TransactionRequest;
 const MAX_HELD_FAILURES: u32 = 3;
 /// Number of transactions that begin with a hold after two in a row were mispredicted.
 const HELD_TRANSACTIONS: u8 = 64;
-/// Number of runs without undeclared keys, such as polls of an empty queue, that end the habit of scattering.
-const IDLE_RUNS: u8 = 16;
+/// Number of consecutive runs in one group that end the habit of scattering. A few mean nothing: a script may
+/// poll an empty queue, or compute a key that happens to be in the group of its declared ones.
+const RUNS_IN_ONE_GROUP: u8 = 16;
 
 /// How the decider gets at the keys of other groups. A transaction only moves to later stages, unless it
 /// [begins to narrow](Predictor::begin_narrowing).
@@ -351,8 +352,8 @@ impl Predictor {
             });
             let habit = ScriptHabit {
                 scatters_left: match scatters {
-                    true => IDLE_RUNS,
-                    false if found.is_empty() && !has_failed => old.scatters_left.saturating_sub(1),
+                    true => RUNS_IN_ONE_GROUP,
+                    false if !has_failed => old.scatters_left.saturating_sub(1),
                     false => 0,
                 },
                 lists: self.lists,
