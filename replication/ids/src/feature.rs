@@ -288,4 +288,6 @@ impl Feature {
     pub const VERDICT_ROOM: Self = Self(Level::V9);
     /// Intersections and differences across groups call large sets for the members of a small one.
     pub const NARROWED_SETS: Self = Self(Level::V9);
+    /// `_CALLS` tells its items apart, for subscribers, Redis replicas and feeds.
+    pub const ITEMIZED_CALLS: Self = Self(Level::V9);
 }

@@ -506,9 +506,18 @@ impl Connection {
         if is_timed || !self.pushes.caching.is_empty() {
             return false;
         }
+        let gathered = pass.request.items.len();
         let Some(behind) = self.gatherer(&pass.routes).batch(pass.request, pass.next) else {
             return false;
         };
+        if self.caller.session.tracking.is_some() {
+            let added = pass.request.items[gathered..].iter();
+            for (command, args) in added.flat_map(|it| pass.request.commands_of(it)) {
+                self.pushes
+                    .cache
+                    .remember(&self.caller, None, command, args);
+            }
+        }
         pass.next = behind;
         self.caller.note_command(pass.last_command());
         self.transactions.begin_exec(&self.caller.session, false);

@@ -133,6 +133,19 @@ pub struct CallsHead {
     pub told_us: Option<i64>,
     /// Without words; each with the number of these.
     pub calls: Vec<(KeyCall, usize)>,
+    /// From level 9: the items that have made the calls, in order.
+    pub items: Vec<CallingItem>,
+}
+
+/// A command, script or `MULTI` that has made some calls of `_CALLS`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallingItem {
+    /// Its place among the items of all shards.
+    pub serial: usize,
+    /// The number of its calls.
+    pub calls: usize,
+    /// Its name in feeds, if it has used other shards too.
+    pub across: Option<TransactionId>,
 }
 
 /// A field of these messages.
@@ -193,7 +206,8 @@ call_field! { RivalQuestion: priority, keys }
 call_field! { KeyCall: database, is_resp3, is_scripted, seed, words }
 call_field! { CallReply: reply, work, has_changed, has_removed }
 call_field! { CallList: keys, calls, replies }
-call_field! { CallsHead: told_us, calls }
+call_field! { CallsHead: told_us, calls; items }
+call_field! { CallingItem: serial, calls, across }
 call_field! { VerdictRoom: max_bytes, promised }
 call_field! { TimePin: steady_ms, told_us, last_write }
 call_field! {

@@ -32,8 +32,8 @@ use bailiwick_keyspace::slot_range::covers;
 use bytes::Bytes;
 
 pub use calls::{
-    CallList, CallReply, CallsHead, Key, KeyCall, MANY_KEYS, PartCalls, SMALL_VALUE_BYTES, TimePin,
-    TryAnswer, TryRequest, VerdictRoom, max_loan_bytes,
+    CallList, CallReply, CallingItem, CallsHead, Key, KeyCall, MANY_KEYS, PartCalls,
+    SMALL_VALUE_BYTES, TimePin, TryAnswer, TryRequest, VerdictRoom, max_loan_bytes,
 };
 pub use function_holds::HELD_FUNCTIONS;
 pub use ids::{Priority, TransactionId};

@@ -4,24 +4,30 @@ use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::{Proposal, ProposalRequest};
 use bailiwick_state_machine::commands::{JointStep, JointSteps};
 
-use super::ScriptHints;
 use super::reply::{write_item, write_step};
 use super::request::{TransactionRequest, steps_of};
+use super::{GroupAccess, ScriptHints};
 use crate::routing::fan_out::PartReply;
 
 /// Copies the steps of proposals that [fit](super::fit()) as a whole, and have one protocol. The
 /// proposals stay with their thread, which may give up on the round.
 #[must_use]
-pub fn joint_steps(proposals: &[&ProposalRequest]) -> JointSteps {
+pub fn joint_steps(
+    groups: &impl GroupAccess,
+    proposals: &[&ProposalRequest],
+    needs_items: bool,
+) -> JointSteps {
     let (mut requests, mut steps) = (RequestBuf::default(), Vec::new());
     for proposal in proposals {
         for (position, item) in proposal.items.iter().enumerate() {
-            for step in steps_of(proposal, item) {
+            let mut of_item = steps_of(proposal, item).peekable();
+            while let Some(step) = of_item.next() {
                 requests.push(step.args.iter());
                 steps.push(JointStep {
                     command: step.command,
                     database: step.database,
                     has_successor: position + 1 < proposal.items.len(),
+                    ends_item: of_item.peek().is_none().then(|| groups.next_id()),
                     answers: proposal.given.as_ref().map(|it| it.0.clone()),
                 });
             }
@@ -31,6 +37,7 @@ pub fn joint_steps(proposals: &[&ProposalRequest]) -> JointSteps {
         protocol: proposals[0].protocol,
         requests,
         steps,
+        needs_items,
     }
 }
 

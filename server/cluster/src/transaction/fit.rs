@@ -53,6 +53,8 @@ pub struct BatchFit {
 struct KeyPlace {
     group: GroupId,
     is_far: bool,
+    /// True if its changes go to a feed.
+    is_fed: bool,
     /// A hash of the regions of its rule `WITHIN`; 0 without one.
     within: u64,
 }
@@ -91,7 +93,9 @@ impl BatchClass {
         let mut fitter = Fitter::new(groups);
         keys.iter().all(|key| {
             fitter.place(key).is_some_and(|it| {
-                it.within == self.within && (!it.is_far || self.far.contains(&it.group))
+                !it.is_fed
+                    && it.within == self.within
+                    && (!it.is_far || self.far.contains(&it.group))
             })
         })
     }
@@ -112,7 +116,8 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
     /// `None` if no batch may use the key.
     fn place(&mut self, key: &[u8]) -> Option<KeyPlace> {
         let (groups, policies) = (self.groups, self.policies.as_deref());
-        if policies.is_some_and(|it| it.concerns_feed(key)) {
+        let is_fed = policies.is_some_and(|it| it.concerns_feed(key));
+        if is_fed && (!groups.feeds_jointly() || policies?.is_like_feed_stream(key)) {
             return None;
         }
         let group =
@@ -124,6 +129,7 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
         Some(KeyPlace {
             group,
             is_far: distance == Distance::Far,
+            is_fed,
             within: rule.map_or(0, |(_, regions)| hasher.hash_one(regions)),
         })
     }
@@ -134,6 +140,7 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
             return None;
         }
         let mut takes = request.recipient.is_some();
+        let (first_key, mut has_fed_key) = (fit.key_groups.len(), false);
         let (mut steps, mut scripts, mut bytes) = (0, 0, 0);
         let (mut has_key, mut is_central, mut new_far) = (false, fit.class.is_central, Vec::new());
         for step in steps_of(request, item) {
@@ -153,8 +160,10 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
                 let KeyPlace {
                     group,
                     is_far,
+                    is_fed,
                     within,
                 } = self.place(key)?;
+                has_fed_key |= is_fed;
                 fit.key_groups.push(group);
                 is_spread |= *home.get_or_insert(group) != group;
                 self.has_mixed_rules |= *self.within.get_or_insert(within) != within;
@@ -178,8 +187,13 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
             scripts += usize::from(command.runs_script());
             bytes += step.args.iter().map(<[u8]>::len).sum::<usize>();
         }
+        // Only central steps have one name in the feeds of several groups.
+        is_central |= has_fed_key
+            && fit.key_groups[first_key..]
+                .windows(2)
+                .any(|it| it[0] != it[1]);
         let is_too_large = bytes > MAX_ITEM_BYTES || fit.scripts + scripts > MAX_SCRIPTS;
-        if !has_key || is_too_large || is_central && self.has_mixed_rules {
+        if !has_key || is_too_large || takes && has_fed_key || is_central && self.has_mixed_rules {
             return None;
         }
         fit.items += 1;

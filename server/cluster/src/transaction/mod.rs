@@ -134,6 +134,11 @@ pub trait GroupAccess {
         false
     }
 
+    /// Whether batches first try a joint commit that gives feeds the changes of each item.
+    fn feeds_jointly(&self) -> bool {
+        false
+    }
+
     /// Whether the client's last transaction may still hold locks.
     fn has_unreleased(&self) -> bool {
         false

@@ -26,6 +26,8 @@ pub struct SplitRequest {
     pieces: Vec<StepPiece>,
     /// The number of steps so far.
     steps: usize,
+    /// The number of items so far.
+    items: usize,
     /// The parts that have a share of the last item.
     sharing: Vec<usize>,
 }
@@ -55,6 +57,7 @@ impl SplitRequest {
         split.pieces.reserve(fit.steps);
         for item in &whole.request.items {
             split.sharing.clear();
+            split.items += 1;
             for step in steps_of(&whole.request, item) {
                 let keys = step.command.keys.indexes(step.args).count();
                 split.add_step(key_groups.split_off(..keys)?, whole, item, step)?;
@@ -62,6 +65,13 @@ impl SplitRequest {
             }
         }
         Some(split)
+    }
+
+    /// Takes the parts, whose items follow so many others in their round.
+    pub fn take_parts(&mut self, earlier_items: usize) -> Vec<Box<Proposal>> {
+        let serials = self.parts.iter_mut().flat_map(|it| &mut it.request.serials);
+        serials.for_each(|it| *it += earlier_items);
+        mem::take(&mut self.parts)
     }
 
     fn add_step(
@@ -127,6 +137,7 @@ impl SplitRequest {
         let (asked, database, command) =
             (&mut self.parts[part].request, step.database, step.command);
         if matches!(item, Item::Command { .. }) {
+            asked.serials.push(self.items);
             asked.items.push(Item::Command {
                 request: asked.requests.len(),
                 database,
@@ -136,6 +147,7 @@ impl SplitRequest {
         }
         if !self.sharing.contains(&part) {
             self.sharing.push(part);
+            asked.serials.push(self.items);
             asked.items.push(Item::Transaction(Transaction::spare()));
         }
         if let Some(Item::Transaction(share)) = asked.items.last_mut() {

@@ -25,6 +25,8 @@ pub struct ProposalRequest {
     /// Internal requests that are proposed in place of some of them.
     pub substitutes: Option<Box<Substitutes>>,
     pub items: Vec<Item>,
+    /// In a joint commit: the place of each item among those of all shards, from 1 on.
+    pub serials: Vec<usize>,
     /// Index of the first of the items that may be handed back; beyond the items if none may.
     pub repeatable_from: usize,
     /// The protocol version of the replies.
@@ -103,6 +105,7 @@ impl Default for ProposalRequest {
             requests: Requests::default(),
             substitutes: None,
             items: Vec::new(),
+            serials: Vec::new(),
             repeatable_from: usize::MAX,
             protocol: Protocol::Resp2,
             wants_ends: false,

@@ -78,24 +78,14 @@ impl Gatherer<'_> {
         false
     }
 
-    /// Whether the state of the connection and of the node allows batches.
+    /// Whether the state of the connection allows batches.
     fn may_batch(&self) -> bool {
-        let (node, session) = (&self.caller.node, &self.caller.session);
-        // Redis replicas and subscribers see the shards of a lone node in the order of the pipeline.
-        let shows_order = || {
-            node.core
-                .host()
-                .is_none_or(|it| it.cluster().nodes.len() == 1)
-                && (node.replicas.feed().is_some()
-                    || node.pubsub.has_listeners()
-                        && !node.settings.load().notify_keyspace_events.is_empty())
-        };
+        let session = &self.caller.session;
         session.is_atomic
             && !session.redirects()
             && session.tracking.as_ref().is_none_or(|it| !it.caching)
             && !session.skips_reply()
             && !self.scripting.has_rights_to_add
-            && !shows_order()
     }
 
     /// Whether the gathered items begin with a child that their local group lacks. On its usual way, it
@@ -166,9 +156,7 @@ impl Gatherer<'_> {
             match command.is_write() {
                 // Staged keys are outside the keyspace that a transaction sees.
                 true => !command.has(Flag::NoMulti) && !is_staged_key(&command),
-                false => {
-                    self.caller.session.tracking.is_none() && !self.may_read_copy(command, args)
-                }
+                false => !self.may_read_copy(command, args),
             }
         };
         request

@@ -4,7 +4,7 @@
 //! of those proposals would cancel that round too, and so on.
 
 use std::collections::BTreeSet;
-use std::mem;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +20,8 @@ use bailiwick_state_machine::commands::{CommandError, JointSteps};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
+use super::node_groups::NodeGroups;
+use crate::node::Node;
 use crate::node::lanes::{BatchReport, LaneEntry, LaneResult, MAX_BATCH_BYTES};
 use crate::worker::Worker;
 
@@ -32,7 +34,14 @@ fn may_join(worker: &Worker, fit: &BatchFit) -> bool {
     node.core.host().is_some_and(|it| it.is_lone())
         && node.core.routes().is_some()
         && fit.bytes <= MAX_BATCH_BYTES
-        && node.replicas.feed().is_none()
+}
+
+/// Whether Redis replicas or subscribers have to see the shards of this node in the order of a pipeline.
+fn shows_order(node: &Node) -> bool {
+    node.core.host().is_some_and(|it| it.is_lone())
+        && (node.replicas.feed().is_some()
+            || node.pubsub.has_listeners()
+                && !node.settings.load().notify_keyspace_events.is_empty())
 }
 
 /// Whether such a proposal has central steps that a round can run. A pop may have to be withdrawn.
@@ -57,16 +66,25 @@ pub(super) fn split(worker: &Worker, proposal: &Proposal, fit: &BatchFit) -> Opt
     Some(split)
 }
 
-/// Runs a round for the entries that one can take. Those that remain have had no effect.
+/// Runs a round for the entries that one can take. Those that remain have had no effect, and may share a
+/// two-phase commit.
 pub(super) async fn commit(worker: &Rc<Worker>, entries: &mut Vec<LaneEntry>) {
+    let shows_order = shows_order(&worker.node);
+    run_round(worker, entries, shows_order).await;
+    if shows_order {
+        // Two phases would show the items group by group, so pipelines run piece by piece instead.
+        let pipelines = Vec::from_iter(entries.extract_if(.., |it| it.fit.items > 1));
+        return_to_connections(worker, pipelines, 0);
+    }
+}
+
+async fn run_round(worker: &Rc<Worker>, entries: &mut Vec<LaneEntry>, shows_order: bool) {
     let lanes = &worker.node.lanes;
     let has_steps = entries.iter().any(|it| it.runs_jointly);
     let (parts, steps) = if !has_steps {
-        let splits = entries.iter_mut().filter_map(|it| it.split.as_mut());
-        let parts = splits.flat_map(|it| mem::take(&mut it.parts));
-        (parts.collect(), None)
+        (take_parts(entries), None)
     } else if lanes.joint_payoff.lock().is_worth_trying() {
-        central_round(worker, entries)
+        central_round(worker, entries, shows_order)
     } else {
         return;
     };
@@ -74,8 +92,12 @@ pub(super) async fn commit(worker: &Rc<Worker>, entries: &mut Vec<LaneEntry>) {
         return;
     }
     let _turn = lanes.round_turn.lock().await;
-    let Some(round) = JointRound::begin(&worker.node.core.group_replicas.all(), parts, steps)
-    else {
+    let Some(round) = JointRound::begin(
+        &worker.node.core.group_replicas.all(),
+        parts,
+        steps,
+        shows_order,
+    ) else {
         return;
     };
     let taken = Vec::from_iter(entries.extract_if(.., |it| it.split.is_some() || it.runs_jointly));
@@ -91,10 +113,22 @@ pub(super) async fn commit(worker: &Rc<Worker>, entries: &mut Vec<LaneEntry>) {
     entries.extend(returned);
 }
 
+fn take_parts(entries: &mut [LaneEntry]) -> Vec<Box<Proposal>> {
+    let (mut parts, mut items) = (Vec::new(), 0);
+    for entry in entries {
+        if let Some(split) = &mut entry.split {
+            parts.append(&mut split.take_parts(items));
+            items += entry.fit.items;
+        }
+    }
+    parts
+}
+
 /// Returns an empty part for each shard that the central steps are expected to use, and these steps.
 fn central_round(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     entries: &[LaneEntry],
+    shows_order: bool,
 ) -> (Vec<Box<Proposal>>, Option<JointSteps>) {
     let (node, taken) = (&worker.node, entries.iter().filter(|it| it.runs_jointly));
     let requests = Vec::from_iter(taken.clone().map(|it| &it.proposal.request));
@@ -119,7 +153,14 @@ fn central_round(
         part.outcome.room = Reservation::new(node.clients.memory.account());
         part
     });
-    (parts.collect(), Some(joint_steps(&requests)))
+    let needs_items = node.replicas.feed().is_some()
+        || shows_order && requests.iter().any(|it| it.items.len() > 1);
+    let steps = joint_steps(
+        &NodeGroups::new(worker, requests[0]),
+        &requests,
+        needs_items,
+    );
+    (parts.collect(), Some(steps))
 }
 
 /// Answers the entries of a round, or returns them if it is cancelled.
@@ -141,7 +182,7 @@ async fn answer(
         }
         let scripts = entries.iter().map(|it| it.fit.scripts as u64).sum();
         let script_nanos = round.run().and_then(|it| it.nanos.checked_div(scripts));
-        return_answered(&worker, entries, script_nanos.unwrap_or(0));
+        return_to_connections(&worker, entries, script_nanos.unwrap_or(0));
         drop(delay);
     });
     Vec::new()
@@ -181,8 +222,8 @@ fn answer_from_run(entries: &mut [LaneEntry], run: &RoundRun, parts: Vec<Box<Pro
     parts.into_iter().for_each(Proposal::recycle);
 }
 
-/// Returns the proposals to their connections.
-fn return_answered(worker: &Worker, entries: Vec<LaneEntry>, script_nanos: u64) {
+/// Returns proposals, whether or not they are answered.
+fn return_to_connections(worker: &Worker, entries: Vec<LaneEntry>, script_nanos: u64) {
     let report = Arc::new(BatchReport {
         detours: 0,
         script_nanos,

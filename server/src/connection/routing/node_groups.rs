@@ -325,6 +325,11 @@ impl GroupAccess for NodeGroups {
         self.batches_reads
     }
 
+    fn feeds_jointly(&self) -> bool {
+        let core = &self.worker.node.core;
+        core.host().is_some_and(|it| it.is_lone()) && core.has(Feature::ITEMIZED_CALLS)
+    }
+
     fn has_unreleased(&self) -> bool {
         let client = self.worker.client(self.client);
         client.is_some_and(|it| it.unreleased.load(Ordering::Relaxed) > 0)

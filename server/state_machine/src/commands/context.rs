@@ -41,6 +41,8 @@ pub struct Counters {
     pub key_changes: KeyChanges,
     /// Commands for Redis replicas, if they are recorded.
     pub effects: Effects,
+    /// The events and effects of the items of a joint commit, if their order shows.
+    pub items: super::ItemOutputs,
     /// Commands called by scripts, if they are recorded.
     pub calls: Calls,
     /// Messages published by scripts, in order.

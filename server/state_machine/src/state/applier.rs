@@ -15,8 +15,8 @@ use super::{
 use crate::author::Author;
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
-    Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, Shortage,
-    WriteCaller, WriteContext, events, feeds,
+    Command, CommandError, Counters, Flag, Group, Handler, ItemOutputs, MemoryBudget, ScriptInput,
+    Shortage, WriteCaller, WriteContext, events, feeds,
 };
 
 /// Applies the items of one entry in order.
@@ -323,6 +323,9 @@ impl<'a> Applier<'a> {
 
     /// Ends the entry and takes a digest of the state if one is due.
     pub(super) fn finish(self, takes_digests: bool) {
+        if self.counters.items.is_on() {
+            self.counters.begin_item(ItemOutputs::BEHIND);
+        }
         self.counters.key_changes.record_for_feeds(None);
         self.counters.damage.end_entry();
         if !self.state.keyspace.ledger.claimed.is_empty() {

@@ -4,7 +4,7 @@
 //! client is answered, or it is interrupted. Attaching needs the read lock of the state, so it
 //! happens between two entries.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use bailiwick_authority::authority::{Authority, Share};
 use bailiwick_ids::GroupId;
@@ -46,6 +46,12 @@ impl Outlet {
             authority_changes: 0,
             clock_offset: ClockOffset::ZERO,
         });
+    }
+
+    /// The sink, for the effects that an entry has divided among its items.
+    #[must_use]
+    pub fn sink(&self) -> Option<Arc<dyn EffectSink>> {
+        self.0.lock().as_ref()?.sink.upgrade()
     }
 
     #[inline]

@@ -11,7 +11,7 @@ use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::key_change::ChangeKind;
 use bailiwick_state_machine::commands::{
-    CommandError, Counters, GivenAnswers, Outcome, ScriptInput, add_script_reads,
+    CommandError, Counters, GivenAnswers, ItemOutputs, Outcome, ScriptInput, add_script_reads,
 };
 use bailiwick_state_machine::state::{Ran, ReadView, ReplySink, TransactionRefusal, refuse};
 
@@ -114,10 +114,27 @@ impl<'a> ClientReplies<'a> {
             outcome.denied.clear();
             outcome.begin_script_reads(request);
             if let client @ 1.. = request.listener {
+                if self.counters.items.is_on() {
+                    self.counters.begin_item(ItemOutputs::BEHIND);
+                }
                 key_changes.note(0, b"", ChangeKind::Turn { client });
             }
         }
         (outcome.ran_here, self.prefetched) = (true, 0);
+    }
+
+    /// Tells the counters that the next item begins, if they divide their output.
+    #[inline(always)]
+    fn note_serial(&self) {
+        if self.counters.items.is_on() {
+            let serial = self
+                .current
+                .request
+                .serials
+                .get(self.current.outcome.answered);
+            self.counters
+                .begin_item(serial.copied().unwrap_or(ItemOutputs::BEHIND));
+        }
     }
 
     /// Moves the calls of the last item into the outcome, and begins the next item.
@@ -190,6 +207,7 @@ impl<'a> ClientReplies<'a> {
 
     /// Answers the next item, which is in no log. False if it has to be handed back.
     fn answer_unlogged(&mut self, view: &ReadView<'_>) -> bool {
+        self.note_serial();
         if self.current.request.itemizes_calls {
             self.itemize_calls();
         }
@@ -263,6 +281,7 @@ impl ReplySink for ClientReplies<'_> {
         if !is_logged(&self.current.request, at, self.refusals) {
             assert!(self.catch_up(view), "{DIFFERENT}");
         }
+        self.note_serial();
         if self.current.request.itemizes_calls {
             self.itemize_calls();
         }

@@ -158,3 +158,14 @@ pub(super) fn clear(ctx: &WriteContext<'_>, database: usize) {
         }
     }
 }
+
+/// Runs work within a command that records the effects of its changes itself.
+pub(super) fn run_recording(ctx: &mut WriteContext<'_>, work: impl FnOnce(&mut WriteContext<'_>)) {
+    let counters = ctx.counters;
+    let unaccounted = || (counters.changes.get()).wrapping_sub(counters.effects.accounted());
+    let before = unaccounted();
+    work(ctx);
+    counters
+        .effects
+        .account_for(unaccounted().wrapping_sub(before));
+}

@@ -40,6 +40,14 @@ pub struct EntryEffects {
     pub admitted: Vec<MoveAttempt>,
 }
 
+impl EntryEffects {
+    /// Whether a sink has nothing to do for them.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.databases.is_none() && self.frozen.is_empty() && self.admitted.is_empty()
+    }
+}
+
 /// Collects effects. Its methods do nothing unless it is on.
 #[derive(Debug, Default)]
 pub struct Effects {
@@ -50,6 +58,8 @@ pub struct Effects {
 #[derive(Debug, Default)]
 struct Recording {
     entry: EntryEffects,
+    /// The size of the effects that were [cut](Effects::cut) from it.
+    cut_bytes: usize,
     /// Offset and number of the requests of the current command, transaction or script.
     item_start: usize,
     item_requests: usize,
@@ -97,6 +107,17 @@ impl Effects {
         self.end_item();
         self.is_on.set(false);
         self.recording.take().unwrap_or_default().entry
+    }
+
+    /// Ends an item, and removes the effects so far. If any are lost, the rest of the entry says so too.
+    pub(crate) fn cut(&self) -> EntryEffects {
+        self.with(|recording| {
+            recording.end_item();
+            let cut = std::mem::take(&mut recording.entry);
+            recording.cut_bytes += cut.bytes.len();
+            (recording.entry.is_lost, recording.item_start) = (cut.is_lost, 0);
+            cut
+        })
     }
 
     #[inline]
@@ -251,7 +272,7 @@ impl Recording {
         put: impl FnOnce(&mut Vec<u8>),
     ) {
         let entry = &mut self.entry;
-        entry.is_lost |= entry.bytes.len() > MAX_BYTES;
+        entry.is_lost |= self.cut_bytes + entry.bytes.len() > MAX_BYTES;
         if entry.is_lost {
             return;
         }

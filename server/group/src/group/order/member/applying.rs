@@ -17,6 +17,7 @@ use super::Member;
 use super::catching_up::begin;
 use super::proposal_batches::{ProposalBatch, ProposalBatches};
 use crate::group::EntryStamp;
+use crate::group::order::replica::round_order::ShardOutput;
 use crate::group::write::replies::ClientReplies;
 
 /// Maximum size of the entries applied under one lock of the state, in bytes.
@@ -72,7 +73,14 @@ impl Member {
         let may_replace = !self.is_write_stalled();
         self.executor.limits = self.shared.tuning.load().reply_limits;
         let counters = self.shared.counters();
-        let mut state = self.shared.state.write();
+        let round_order = self.round_order.take();
+        let mut state = match &round_order {
+            Some(order) => {
+                counters.items.switch_on();
+                order.lock_together(|| self.shared.state.try_write())
+            }
+            None => self.shared.state.write(),
+        };
         self.executor.trim_replies(&mut state);
         let authority_before = state.authority.changes();
         let (profiler, group, own) = (
@@ -130,6 +138,14 @@ impl Member {
                 // Entries after a SEAL were not decided in the configuration that it begins.
                 break;
             }
+        }
+        if let Some(order) = round_order {
+            order.report(Some(ShardOutput {
+                group,
+                items: counters.items.take(),
+                observer: self.shared.hooks.observer.clone(),
+                sink: state.outlet.sink(),
+            }));
         }
         self.leading.spliced.forget_up_to(state.applied);
         state.last_entry = last.map_or(Mark::Unknown, |entry| Mark::of(&entry));

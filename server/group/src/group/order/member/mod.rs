@@ -94,6 +94,7 @@ pub use survivor::Survey;
 
 use super::replica::parked::Reads;
 use crate::group::checkpoint::store::CheckpointStore;
+use crate::group::order::replica::round_order::RoundOrder;
 use crate::group::shared::Shared;
 use crate::proposal::{Item, Proposal};
 use crate::trace::TraceNotice;
@@ -189,6 +190,8 @@ pub struct Member {
     /// Traced proposals that were put into proposal batches in this turn.
     traced: Vec<TraceNotice>,
     executor: Executor,
+    /// Set while the next entry to apply is that of a round whose order shows.
+    pub(crate) round_order: Option<Arc<RoundOrder>>,
     skipping: skipping::Skipping,
     shipping: Shipping,
     bootstrap: Bootstrap,
@@ -257,6 +260,7 @@ impl Member {
             garbage: Vec::new(),
             traced: Vec::new(),
             executor,
+            round_order: None,
             skipping: skipping::Skipping::default(),
             bootstrap: Bootstrap::new(options.founders.clone(), options.others.clone()),
             peers: BTreeMap::new(),

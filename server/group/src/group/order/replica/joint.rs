@@ -5,7 +5,7 @@
 //! If the round has central steps, the last voter runs them, which yields the parts.
 //!
 //! Invariant: only the vote waits for a thread that may be busy elsewhere, and it has a timeout. No
-//! thread holds a state while it waits, and a panic ends the process.
+//! thread holds a state while it waits, except in `round_order`, and a panic ends the process.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -23,6 +23,7 @@ use bailiwick_state_machine::state::State;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::inbox::Event;
+use super::round_order::RoundOrder;
 use crate::group::{Group, Shared};
 use crate::proposal::{Mailbox, Proposal};
 
@@ -43,6 +44,8 @@ pub struct JointRound {
     /// Size of all parts, or of the steps.
     pub(super) bytes: usize,
     steps: Option<JointSteps>,
+    /// Set if somebody sees the order of items in different shards.
+    pub(super) order: Option<Arc<RoundOrder>>,
     /// Set before the round is agreed, if it has steps.
     ran: OnceLock<RoundRun>,
     progress: Mutex<RoundProgress>,
@@ -133,6 +136,7 @@ impl JointRound {
         groups: &BTreeMap<GroupId, Arc<Group>>,
         parts: Vec<Box<Proposal>>,
         steps: Option<JointSteps>,
+        shows_order: bool,
     ) -> Option<Arc<Self>> {
         let mut shares = BTreeMap::<_, Vec<_>>::new();
         let mut round = Self {
@@ -147,6 +151,7 @@ impl JointRound {
             shares.entry(part.request.group()).or_default().push(part);
         }
         round.shards = shares.len();
+        round.order = shows_order.then(|| Arc::new(RoundOrder::new(round.shards)));
         let replicas = shares.keys().map(|id| {
             let group = groups.get(id).filter(|it| it.shared.suits_rounds())?;
             group.group_replica()
@@ -403,6 +408,7 @@ mod tests {
                     protocol: Protocol::Resp2,
                     requests: RequestBuf::default(),
                     steps: Vec::new(),
+                    needs_items: false,
                 }),
                 ..round_of(1)
             };

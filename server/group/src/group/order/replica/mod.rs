@@ -7,5 +7,6 @@ pub(crate) mod inbox_quota;
 pub(crate) mod joint;
 pub(crate) mod pace;
 pub(crate) mod parked;
+pub(crate) mod round_order;
 pub(crate) mod runtime;
 pub(crate) mod scheduler;

@@ -8,7 +8,7 @@ use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::Wal;
 use bailiwick_runtime::wait;
 use bailiwick_state_machine::commands::{
-    Counters, JointSteps, ShardCalls, WaitingShard, lookup_logged,
+    Counters, ItemOutputs, JointSteps, ShardCalls, WaitingShard, lookup_logged,
 };
 use parking_lot::MutexGuard;
 
@@ -88,7 +88,13 @@ impl Runtime {
         if let Some(counters) = script_counters.take_if(|_| !round.has_messages()) {
             shared.note_joint_steps(this.id, &counters);
         }
+        this.member.round_order.clone_from(&round.order);
         this.apply();
+        if let Some(order) = this.member.round_order.take() {
+            // The entry has to wait here, and the other shards must not wait for it.
+            order.lock_together(|| Some(()));
+            order.report(None);
+        }
         if round.has_messages() {
             // They come behind the keyspace events of all shards, and before those of later entries.
             round.meet();
@@ -133,6 +139,7 @@ fn run_steps(
 fn add_calls(part: &mut ProposalRequest, calls: &ShardCalls) {
     let args = calls.request.get(0);
     part.set_request(args);
+    part.serials.push(ItemOutputs::BEFORE);
     part.items.push(Item::Command {
         request: 0,
         database: 0,

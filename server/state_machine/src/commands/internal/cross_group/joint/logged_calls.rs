@@ -2,7 +2,10 @@
 //!
 //! It replies with a digest of their replies, by which its sender checks that they are those of the run.
 
-use bailiwick_authority::transactions::{CallReply, CallsHead, Key, KeyCall};
+use bailiwick_authority::policy::FEED_DATABASE;
+use bailiwick_authority::transactions::{
+    CallReply, CallingItem, CallsHead, Key, KeyCall, TransactionId,
+};
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_keyspace::{Entry, Keyspace};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -11,8 +14,9 @@ use super::ShardCalls;
 use crate::commands::internal::authority::{MALFORMED, number};
 use crate::commands::internal::cross_group::calls::{callable, run_like};
 use crate::commands::internal::cross_group::part::KEYS_AT;
+use crate::commands::internal::feeds;
 use crate::commands::pages::{PageRequest, visit_requests};
-use crate::commands::{CommandError, CommandRef, Outcome, WriteContext};
+use crate::commands::{CommandError, CommandRef, Outcome, WriteContext, effects};
 
 /// The calls that a shard is going to log.
 #[derive(Default)]
@@ -20,6 +24,8 @@ pub(super) struct CallLog {
     head: CallsHead,
     words: Vec<Vec<u8>>,
     digest: u64,
+    /// The number of calls that belong to no item yet.
+    open_calls: usize,
 }
 
 /// A call of `_CALLS`, checked.
@@ -35,7 +41,19 @@ impl CallLog {
         let count = call.words.len();
         self.words.append(&mut call.words);
         self.head.calls.push((call, count));
+        self.open_calls += 1;
         self.digest = xxh3_64_with_seed(&answer.reply, self.digest);
+    }
+
+    /// Makes an item of the calls since the last one.
+    pub(super) fn end_item(&mut self, serial: usize, across: Option<TransactionId>) {
+        if let calls @ 1.. = std::mem::take(&mut self.open_calls) {
+            self.head.items.push(CallingItem {
+                serial,
+                calls,
+                across,
+            });
+        }
     }
 
     pub(super) fn finish(mut self, mut keys: Vec<Key>, told_us: Option<i64>) -> ShardCalls {
@@ -54,15 +72,15 @@ impl CallLog {
     }
 }
 
-/// Returns the calls, and the time that their scripts have read.
+/// Returns the calls, and the rest of the head.
 fn parse<'a>(
     args: Args<'a>,
     keyspace: &Keyspace,
-) -> Result<(Vec<ParsedCall<'a>>, Option<i64>), CommandError> {
-    let head = CallsHead::decode(args.arg(1)).ok_or(MALFORMED)?;
+) -> Result<(Vec<ParsedCall<'a>>, CallsHead), CommandError> {
+    let mut head = CallsHead::decode(args.arg(1)).ok_or(MALFORMED)?;
     let mut start = KEYS_AT.saturating_add(number(args, 2)?);
     let mut calls = Vec::with_capacity(head.calls.len());
-    for (template, count) in head.calls {
+    for (template, count) in std::mem::take(&mut head.calls) {
         let end = start.saturating_add(count);
         if count == 0 || end > args.len() || template.database >= keyspace.databases() {
             return Err(MALFORMED);
@@ -74,7 +92,7 @@ fn parse<'a>(
             args,
         });
     }
-    Ok((calls, head.told_us))
+    Ok((calls, head))
 }
 
 pub(in crate::commands::internal::cross_group) fn apply_calls(
@@ -82,19 +100,45 @@ pub(in crate::commands::internal::cross_group) fn apply_calls(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let (calls, told_us) = parse(args, ctx.keyspace)?;
-    if let Some(told_us) = told_us {
+    let (calls, head) = parse(args, ctx.keyspace)?;
+    if let Some(told_us) = head.told_us {
         ctx.scripts.untell_time(told_us);
     }
     // The run has bounded their growth, and the other shards apply their calls in any case.
     let growth_left = std::mem::replace(ctx.growth_left, u64::MAX);
-    let digest = calls.iter().try_fold(0, |digest, call| {
-        let answer = run_like(ctx, &call.template, &call.command, call.args)?;
-        Ok::<_, CommandError>(xxh3_64_with_seed(&answer.reply, digest))
-    });
+    let digest = run_items(ctx, &calls, &head.items);
     *ctx.growth_left = growth_left;
     out.integer(digest? as i64);
     Ok(())
+}
+
+/// Runs all calls, and returns the digest of their replies. Below level 9, no call belongs to an item.
+fn run_items(
+    ctx: &mut WriteContext<'_>,
+    mut calls: &[ParsedCall<'_>],
+    items: &[CallingItem],
+) -> Result<u64, CommandError> {
+    let run = |ctx: &mut WriteContext<'_>, calls: &[ParsedCall<'_>], digest| {
+        calls.iter().try_fold(digest, |digest, call| {
+            let answer = run_like(ctx, &call.template, &call.command, call.args)?;
+            Ok(xxh3_64_with_seed(&answer.reply, digest))
+        })
+    };
+    let (counters, mut digest) = (ctx.counters, 0);
+    for item in items {
+        counters.begin_item(item.serial);
+        digest = run(ctx, calls.split_off(..item.calls).ok_or(MALFORMED)?, digest)?;
+        if counters.key_changes.is_feed_due() {
+            if let Some(id) = item.across {
+                counters.key_changes.note_transaction(id);
+            }
+            let selected = std::mem::replace(&mut ctx.database, FEED_DATABASE);
+            effects::run_recording(ctx, feeds::append_changes);
+            ctx.database = selected;
+        }
+        counters.effects.end_item();
+    }
+    run(ctx, calls, digest)
 }
 
 /// Like [`visit_requests`], for the calls of `_CALLS`.

@@ -15,7 +15,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use bailiwick_authority::transactions::{GroupTime, Key, PartCalls};
+use bailiwick_authority::transactions::{GroupTime, Key, PartCalls, TransactionId};
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_ids::Level;
 use bailiwick_keyspace::AccessClock;
@@ -46,6 +46,8 @@ pub struct JointSteps {
     /// The arguments of each step.
     pub requests: RequestBuf,
     pub steps: Vec<JointStep>,
+    /// True if the output of the items must not be mixed.
+    pub needs_items: bool,
 }
 
 /// A command, or one of a transaction.
@@ -54,6 +56,8 @@ pub struct JointStep {
     pub database: usize,
     /// True if its pipeline has a later item, before which the waiters of its keys would be served.
     pub has_successor: bool,
+    /// Set for the last step of an item: the name that feeds give it if it uses several shards.
+    pub ends_item: Option<TransactionId>,
     /// What its node tells scripts.
     pub answers: Option<Arc<Answers>>,
 }
@@ -113,6 +117,9 @@ impl JointSteps {
         let floor = time.common_floor(times, scripts.count());
         sandbox.scripts.untell_time(time.told_after(floor));
         let source = ShardSource::new(shards, counters, floor);
+        if self.needs_items && !source.is_itemized {
+            return None;
+        }
         let seeded = PartCalls {
             seed: Some(first.clock.random()),
             ..PartCalls::default()
@@ -139,6 +146,9 @@ impl JointSteps {
                 return None;
             }
             ends.push(out.position());
+            if let Some(id) = step.ends_item {
+                source.end_item(index + 1, id);
+            }
         }
         let last = GroupTime {
             told_us: ctx.scripts.told_us(),

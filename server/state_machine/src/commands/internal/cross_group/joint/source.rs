@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
 use bailiwick_authority::policy::Policy;
-use bailiwick_authority::transactions::{CallReply, Key, KeyCall, TimeFloor};
+use bailiwick_authority::transactions::{CallReply, Key, KeyCall, TimeFloor, TransactionId};
 use bailiwick_frame::ReplyRef;
-use bailiwick_ids::GroupId;
+use bailiwick_ids::{Feature, GroupId};
 use bailiwick_keyspace::{Entry, Keyspace, NewValue};
 
 use super::logged_calls::CallLog;
@@ -26,6 +26,8 @@ pub(super) struct ShardSource<'a> {
     counters: &'a Counters,
     /// The time from which the scripts start.
     floor: TimeFloor,
+    /// True if all shards can log which item has made a call.
+    pub(super) is_itemized: bool,
     /// See [`JointStep::has_successor`](super::JointStep::has_successor).
     pub(super) has_successor: Cell<bool>,
     has_undone_script: Cell<bool>,
@@ -39,6 +41,9 @@ struct ShardCopies {
     sandboxes: Vec<Option<Box<Sandbox>>>,
     logs: Vec<CallLog>,
     logged_bytes: usize,
+    /// The first shard that the running item has called, and whether it has called another one.
+    first_called: Option<usize>,
+    is_across: bool,
 }
 
 struct CopiedKey {
@@ -53,11 +58,17 @@ impl WaitingShard<'_> {
     }
 
     /// Whether the key is here, is not locked, and has no rule that a copy would miss.
-    fn offers(&self, key: &[u8]) -> bool {
+    fn offers(&self, key: &[u8], is_itemized: bool) -> bool {
         let (authority, policies) = (self.view.authority, self.view.authority.policies());
         let has_rule = || {
-            policies.effective(key) != Policy::default()
-                || policies.concerns_feed(key)
+            // A feed gets its entries from the logged calls, so the copy of its stream would lack them.
+            let apart_from_feed = Policy {
+                feed: None,
+                ..policies.effective(key)
+            };
+            apart_from_feed != Policy::default()
+                || policies.is_like_feed_stream(key)
+                || !is_itemized && policies.concerns_feed(key)
                 || policies.memory_limits().covers(key)
         };
         authority.not_served(key).is_none()
@@ -84,10 +95,15 @@ impl<'a> ShardSource<'a> {
             sandboxes: shards.iter().map(|_| None).collect(),
             logs: shards.iter().map(|_| CallLog::default()).collect(),
             logged_bytes: 0,
+            first_called: None,
+            is_across: false,
         };
         Self {
             shards,
             floor,
+            is_itemized: shards
+                .iter()
+                .all(|it| it.level.has(Feature::ITEMIZED_CALLS)),
             counters,
             has_successor: Cell::new(false),
             has_undone_script: Cell::new(false),
@@ -98,6 +114,22 @@ impl<'a> ShardSource<'a> {
     /// Whether the copies have writes that do not count.
     pub(super) fn has_failed(&self) -> bool {
         self.has_undone_script.get()
+    }
+
+    /// Ends a command, script or `MULTI`.
+    pub(super) fn end_item(&self, serial: usize, id: TransactionId) {
+        let copies = &mut *self.copies.borrow_mut();
+        let is_across = std::mem::take(&mut copies.is_across);
+        copies.first_called = None;
+        for (log, shard) in copies
+            .logs
+            .iter_mut()
+            .zip(self.shards)
+            .filter(|_| self.is_itemized)
+        {
+            let has_feeds = shard.view.authority.policies().has_feeds();
+            log.end_item(serial, (is_across && has_feeds).then_some(id));
+        }
     }
 
     /// Ends a run that counts. The shards are to remember the last time that its scripts have read.
@@ -125,7 +157,10 @@ impl<'a> ShardSource<'a> {
         if let Some(known) = copies.keys.get(key) {
             return Ok(known.shard);
         }
-        let at = self.shards.iter().position(|it| it.offers(key));
+        let at = self
+            .shards
+            .iter()
+            .position(|it| it.offers(key, self.is_itemized));
         let (at, is_logged) = (at.ok_or(Stop)?, false);
         let shard = &self.shards[at];
         let sandbox = copies.sandboxes[at].get_or_insert_with(|| {
@@ -165,6 +200,7 @@ impl CallSource for ShardSource<'_> {
     fn call(&self, group: GroupId, call: KeyCall) -> Result<CallReply, Stop> {
         let at = self.shards.iter().position(|it| it.group() == group);
         let (at, copies) = (at.ok_or(Stop)?, &mut *self.copies.borrow_mut());
+        copies.is_across |= *copies.first_called.get_or_insert(at) != at;
         let (shard, sandbox) = (&self.shards[at], copies.sandboxes[at].as_mut().ok_or(Stop)?);
         let (command, request) = parse_call(&call).map_err(|_| Stop)?;
         let args = request.get(0);

@@ -1,4 +1,5 @@
 use bailiwick_authority::policy::PolicyChange;
+use bailiwick_authority::transactions::TransactionId;
 use bailiwick_frame::ReplyRef;
 
 use super::*;
@@ -32,6 +33,7 @@ fn run_jointly(fixture: &Fixture, lines: &[&str], counters: &Counters) -> Option
         protocol: fixture.protocol,
         requests: RequestBuf::default(),
         steps: Vec::new(),
+        needs_items: true,
     };
     for line in lines {
         let index = with_args(line, |args| steps.requests.push(args.iter()));
@@ -39,6 +41,7 @@ fn run_jointly(fixture: &Fixture, lines: &[&str], counters: &Counters) -> Option
             command: lookup_logged(steps.requests.get(index)).unwrap(),
             database: 0,
             has_successor: false,
+            ends_item: Some(TransactionId::default()),
             answers: None,
         });
     }
