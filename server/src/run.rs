@@ -454,6 +454,7 @@ fn start_member(
                 Arc::new(DiagnosticsService(Arc::downgrade(node))),
             ),
             (Service::Near, core.near.clone()),
+            (Service::Turns, node.shared_turns.attach(&host)),
             (Service::Open, node.core.open_prefixes.clone()),
             (Service::OpenReport, node.core.open_prefixes.clone()),
         ],

@@ -290,4 +290,6 @@ impl Feature {
     pub const NARROWED_SETS: Self = Self(Level::V9);
     /// `_CALLS` tells its items apart, for subscribers, Redis replicas and feeds.
     pub const ITEMIZED_CALLS: Self = Self(Level::V9);
+    /// The nodes of a region take turns at keys for which their transactions compete.
+    pub const SHARED_TURNS: Self = Self(Level::V9);
 }

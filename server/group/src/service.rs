@@ -44,6 +44,8 @@ pub enum Service {
     Policies = 40,
     /// Streams to readers, and reads from copies.
     Near = 44,
+    /// Turns at busy keys.
+    Turns = 45,
 }
 
 impl Service {
@@ -71,6 +73,7 @@ impl Service {
             29 => Self::Upgrade,
             40 => Self::Policies,
             44 => Self::Near,
+            45 => Self::Turns,
             _ => return None,
         })
     }

@@ -74,6 +74,13 @@ pub(crate) static OF_NODE: &[Counter<TransactionCounts>] = &[
         "bailiwick_transaction_joint_commits_total",
         "Commits that shards of a single node made together, without locks.",
     ),
+    Counter::new("transaction_shared_turns", |it: &TransactionCounts| {
+        it.shared_turns
+    })
+    .metric(
+        "bailiwick_transaction_shared_turns_total",
+        "Batches that took turns with other nodes at keys that all of them need.",
+    ),
     Counter::new("lock_waits", |it: &TransactionCounts| it.lock_waits).metric(
         "bailiwick_lock_waits_total",
         "Requests for one group that waited for a locked key.",

@@ -119,6 +119,11 @@ impl Lanes {
         (count_fitting(queue) == queue.len()).then_some(queue.len())
     }
 
+    /// Looks at the proposals in a lane.
+    pub(crate) fn peek<R>(&self, key: &LaneKey, look: impl FnOnce(&[LaneEntry]) -> R) -> R {
+        look(self.queues.lock().get(key).map_or(&[], Vec::as_slice))
+    }
+
     /// Waits until a lane has so many proposals, or a full batch.
     pub(crate) async fn await_queued(&self, key: &LaneKey, count: usize) {
         loop {

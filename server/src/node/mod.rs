@@ -25,6 +25,7 @@ pub mod rates;
 pub(crate) mod readiness;
 pub mod redact;
 mod shard_channels;
+pub(crate) mod shared_turns;
 mod slow_rehearsals;
 pub mod stats;
 pub(crate) mod status_reports;
@@ -146,6 +147,8 @@ pub struct Node {
     pub pause: Pause,
     /// The order of this node's transactions across groups.
     pub key_turns: Arc<KeyTurns>,
+    /// The same among the nodes of this region.
+    pub(crate) shared_turns: Arc<shared_turns::SharedTurns>,
     pub script_hints: ScriptHints,
     /// The threads for rehearsals that must not run on a connection's.
     pub(crate) slow_rehearsals: slow_rehearsals::SlowRehearsals,
@@ -370,6 +373,7 @@ impl Node {
             pubsub,
             pause: Pause::default(),
             key_turns: Arc::default(),
+            shared_turns: Arc::default(),
             script_hints: ScriptHints::default(),
             slow_rehearsals: slow_rehearsals::SlowRehearsals::new(),
             lanes: lanes::Lanes::default(),

@@ -44,6 +44,8 @@ pub struct TransactionCounts {
     /// Proposals of which a batch has left items unanswered.
     pub batch_returns: u64,
     pub joint_commits: u64,
+    /// Batches that have had a turn among the nodes of their region.
+    pub shared_turns: u64,
     /// Uses of pairs for which there was no room.
     pub unlisted_pairs: u64,
 }
@@ -96,6 +98,11 @@ impl TransactionStats {
     /// Counts a joint commit of shards.
     pub fn add_joint_commit(&self) {
         self.0.lock().counts.joint_commits += 1;
+    }
+
+    /// Counts a turn at busy keys.
+    pub fn add_shared_turn(&self) {
+        self.0.lock().counts.shared_turns += 1;
     }
 
     /// Counts a request that has found a key locked.
@@ -159,6 +166,7 @@ impl Node {
             sum.batch_items += counts.batch_items;
             sum.batch_returns += counts.batch_returns;
             sum.joint_commits += counts.joint_commits;
+            sum.shared_turns += counts.shared_turns;
             sum.unlisted_pairs += counts.unlisted_pairs;
         }
         sum

@@ -241,6 +241,7 @@ impl NodeServices for ClusterNode {
                 | Service::OpenReport
                 | Service::Remote
                 | Service::Near
+                | Service::Turns
                 | Service::Roster => others.push(frame),
             }
         }

@@ -26,6 +26,23 @@ pub(super) const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
 );
 
+/// The verdict of a commit for one participant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Release {
+    pub group: GroupId,
+    /// The attempt, as text.
+    pub id: Vec<u8>,
+    pub verdict: Vec<u8>,
+}
+
+impl Release {
+    /// The command for its group. Anybody may send that, and more than once.
+    #[must_use]
+    pub fn command(&self) -> RequestBuf {
+        RequestBuf::of([&b"_RELEASE"[..], &self.id, &self.verdict])
+    }
+}
+
 /// The verdicts of a committed transaction, on their way to the participants.
 #[must_use]
 pub struct Releases<S> {
@@ -124,7 +141,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             setbacks
         })?;
         rare::delay_async("transaction-decided").await;
-        let mut sent = Vec::new();
+        let mut releases = Vec::new();
         if let PartReport::Committed(verdicts) = decided.report() {
             let all = participants
                 .iter()
@@ -136,10 +153,18 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 {
                     hints.note_verdict(own.0, self.head.id, own.1);
                 }
-                let words = release(self.head.id, &delivery(own, all.clone()));
-                sent.push((own.0, self.groups.send(own.0, &words)));
+                releases.push(Release {
+                    group: own.0,
+                    id: self.head.id.to_string().into_bytes(),
+                    verdict: delivery(own, all.clone()),
+                });
             }
         }
+        let groups = Vec::from_iter(releases.iter().map(|it| it.group));
+        let sent = groups
+            .into_iter()
+            .zip(self.groups.send_releases(releases))
+            .collect();
         let move_sources = (participants.iter().zip(&answers))
             .filter(|(_, answer)| answer.has_blocked_move())
             .map(|(participant, _)| participant.group)

@@ -376,7 +376,9 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         // A wait would make a forecast wrong.
         if let (Some(priority), Some(hints), None) =
             (self.priority, groups.hints(), &predictor.forecast)
-            && (self.effort.conflicts > 0 || hints.expects_rival())
+            && (self.effort.conflicts > 0
+// Only a rehearsal has to see those releases applied.
+|| (!groups.follows_releases() || predictor.needs_rehearsal(&plan)) && hints.expects_rival())
         {
             let wait = RivalWait {
                 groups,

@@ -50,7 +50,7 @@ pub use attempt::{reservation, withdrawal};
 pub use batch::{BatchConclusion, run_batch};
 pub use census::{Census, HAS_OPEN_KEYS};
 pub use central::{answer_jointly, joint_steps, may_scatter};
-pub use commit::Releases;
+pub use commit::{Release, Releases};
 pub use coordinator::{Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run};
 pub use fit::{BatchClass, BatchFit, fit};
 pub use hints::ScriptHints;
@@ -83,6 +83,22 @@ pub trait GroupAccess {
     fn send_later(&self, group: GroupId, words: &RequestBuf) {
         drop(self.send(group, words));
     }
+
+    /// Sends the verdicts of a commit, and returns their requests in the same order.
+    fn send_releases(&self, releases: Vec<Release>) -> Vec<Self::Sent> {
+        releases
+            .into_iter()
+            .map(|it| self.send(it.group, &it.command()))
+            .collect()
+    }
+
+    /// Whether the releases of the last transaction on the same keys precede the first attempt.
+    fn follows_releases(&self) -> bool {
+        false
+    }
+
+    /// Notes that a transaction of another node needs this key.
+    fn note_busy(&self, _key: &[u8]) {}
 
     /// The level that all nodes are going to keep.
     fn level(&self) -> Level;

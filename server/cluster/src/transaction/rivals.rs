@@ -83,8 +83,15 @@ impl<G: GroupAccess> RivalWait<'_, G> {
             let is_brief = rival.decider.is_some_and(|it| self.is_near(it));
             (self.has_met_rival || !is_own_lock) && (is_hot(key) || is_brief)
         };
-        let mut rivals = keys.zip(self.ask(group, &question).await?.0);
-        rivals.find_map(|(key, rival)| rival.filter(|it| is_awaited(key, it)))
+        let answers = keys.zip(self.ask(group, &question).await?.0);
+        let mut first = None;
+        for (key, rival) in answers.filter_map(|(key, rival)| Some((key, rival?))) {
+            if rival.priority.first.node != self.priority.first.node && is_hot(key) {
+                self.groups.note_busy(key.name);
+            }
+            first = first.or(Some(rival).filter(|it| is_awaited(key, it)));
+        }
+        first
     }
 
     async fn ask(&self, group: GroupId, question: &RivalQuestion) -> Option<RivalAnswer> {

@@ -20,6 +20,7 @@ use super::joint;
 use super::lane_linger::{EndedBatch, LaneLinger};
 use super::node_groups::NodeGroups;
 use crate::node::lanes::{BatchReport, LaneEntry, LaneKey, LaneResult};
+use crate::node::shared_turns::SharedTurn;
 use crate::worker::{ReleaseDelay, Worker};
 
 /// Time after which a batch no longer keeps the next one waiting, without and with far groups.
@@ -65,13 +66,22 @@ pub(super) async fn join_single(
     join(worker, proposal, fit, contended).await
 }
 
-/// Lends a proposal, all of whose items fit, to the next batch of its lane.
+/// Lends a proposal, all of whose items fit, to the next batch of its lane. That is the lane of a
+/// contended key if it has one that other nodes need.
 pub(super) async fn join(
     worker: &Rc<Worker>,
     proposal: &mut Proposal,
     fit: BatchFit,
     contended: Option<Box<[u8]>>,
 ) -> LaneResult {
+    let busy = match fit.class.far.is_empty() {
+        true => worker
+            .node
+            .shared_turns
+            .busy_among(|| transaction::named_keys(&proposal.request)),
+        false => Vec::new(),
+    };
+    let contended = busy.first().map(|key| Box::from(*key)).or(contended);
     let key = LaneKey {
         class: fit.class.clone(),
         is_resp3: proposal.request.protocol == Protocol::Resp3,
@@ -110,13 +120,25 @@ async fn drive_contended(worker: &Rc<Worker>, key: &LaneKey, contended: &[u8]) {
     loop {
         let mut turn = worker.node.key_turns.line_up(&[contended]);
         turn.wait().await;
+        let shared_turn = take_shared_turn(worker, key).await;
         let Some(entries) = worker.node.lanes.take(key) else {
             return;
         };
         turn.note_stuck();
-        let batch = spawn_local(run_batch(worker.clone(), key.clone(), entries));
+        let batch = spawn_local(run_batch(worker.clone(), key.clone(), entries, shared_turn));
         let _ = timeout(LONGEST_FAR_TURN, batch).await;
     }
+}
+
+/// Waits for the other nodes that need the keys of the first proposal in a lane.
+async fn take_shared_turn(worker: &Worker, key: &LaneKey) -> Option<SharedTurn> {
+    let turns = &worker.node.shared_turns;
+    let busy = worker.node.lanes.peek(key, |entries| {
+        let first = entries.first().filter(|_| key.class.far.is_empty())?;
+        let busy = turns.busy_among(|| transaction::named_keys(&first.proposal.request));
+        Some(Vec::from_iter(busy.into_iter().map(Box::from)))
+    });
+    turns.take(&busy?).await
 }
 
 async fn drive(worker: Rc<Worker>, key: LaneKey, _delay: Rc<()>) {
@@ -158,7 +180,7 @@ async fn drive(worker: Rc<Worker>, key: LaneKey, _delay: Rc<()>) {
             drop(releases);
             let _ = timeout(longest_turn, ended).await;
         } else {
-            let batch = spawn_local(run_batch(worker.clone(), key.clone(), entries));
+            let batch = spawn_local(run_batch(worker.clone(), key.clone(), entries, None));
             // Tasks run in order, so these leave together with the new batch's prepares.
             drop(releases);
             if let Ok(Ok((ended, releases))) = timeout(longest_turn, batch).await {
@@ -173,6 +195,7 @@ async fn run_batch(
     worker: Rc<Worker>,
     key: LaneKey,
     entries: Vec<LaneEntry>,
+    shared_turn: Option<SharedTurn>,
 ) -> (EndedBatch, Option<ReleaseDelay>) {
     let (_delay, began) = (worker.delay_shutdown(), Instant::now());
     let (mut proposals, mut owners): (Vec<_>, Vec<_>) = entries
@@ -185,7 +208,12 @@ async fn run_batch(
         recipient: Recipients::of(&proposals),
         ..ProposalRequest::default()
     };
-    let groups = NodeGroups::new(&worker, &common);
+    let mut groups = NodeGroups::new(&worker, &common);
+    let has_rivals = shared_turn.is_some();
+    if let Some(turn) = shared_turn {
+        worker.stats.transactions.add_shared_turn();
+        groups.begin_shared_turn(turn);
+    }
     let batch = transaction::run_batch(&groups, &mut proposals).await;
     for group in batch.silent {
         note_silent(&worker, group);
@@ -199,7 +227,8 @@ async fn run_batch(
         .filter(|(proposal, _)| proposal.outcome.answered > 0)
         .filter_map(|(_, (client, _))| client.take())
         .collect();
-    let may_delay = (conclusion.releases.as_ref()).is_some_and(|it| it.move_sources.is_empty());
+    let may_delay =
+        !has_rivals && (conclusion.releases.as_ref()).is_some_and(|it| it.move_sources.is_empty());
     if let [only] = &proposals[..]
         && may_delay
     {

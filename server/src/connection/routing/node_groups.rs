@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_cluster::routing::Routes;
-use bailiwick_cluster::transaction::{Distance, GroupAccess, Releases, ScriptHints};
+use bailiwick_cluster::transaction::{Distance, GroupAccess, Release, Releases, ScriptHints};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Recipient};
@@ -33,6 +33,7 @@ use crate::connection::reads::Reads;
 use crate::connection::scripts::{confirm_libraries, supply_script};
 use crate::node::KeyTurn;
 use crate::node::lanes::ReleaseWatch;
+use crate::node::shared_turns::SharedTurn;
 use crate::worker::{ReleaseDelay, Worker};
 
 /// Numbers the attempts of this process, from 1 on.
@@ -48,7 +49,11 @@ thread_local! {
 struct DeferredCommand {
     words: RequestBuf,
     due: Instant,
+    /// Gets the request when it is under way.
+    sent: Option<oneshot::Sender<SentCommand>>,
 }
+
+type SentCommand = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
 
 pub(super) struct NodeGroups {
     worker: Rc<Worker>,
@@ -66,6 +71,9 @@ pub(super) struct NodeGroups {
     turn: RefCell<Option<KeyTurn>>,
     /// Keeps the lane of a lone transaction waiting, but not for a lock.
     pub(super) lane_turn: RefCell<Option<oneshot::Sender<()>>>,
+    shared_turn: RefCell<Option<SharedTurn>>,
+    /// See [`GroupAccess::follows_releases`].
+    follows_releases: bool,
     memory: Arc<MemoryAccount>,
 }
 
@@ -84,8 +92,19 @@ impl NodeGroups {
             extra_time: Cell::default(),
             turn: RefCell::new(None),
             lane_turn: RefCell::new(None),
+            shared_turn: RefCell::new(None),
+            follows_releases: false,
             memory: worker.node.clients.memory.account(),
         }
+    }
+
+    /// Sends the releases of the turn before, and holds this one until its own are due.
+    pub(super) fn begin_shared_turn(&mut self, mut turn: SharedTurn) {
+        self.follows_releases = !turn.inherited.is_empty();
+        for release in turn.inherited.drain(..) {
+            drop(self.send_for_others(release.group, &release.command()));
+        }
+        self.shared_turn.replace(Some(turn));
     }
 
     /// Finishes a commit in the background; WAIT of these clients waits for that.
@@ -134,11 +153,74 @@ impl NodeGroups {
         self.lane_turn.take();
     }
 
+    /// Sends a command of another transaction, whose changes must not count as those of this client.
+    fn send_for_others(&self, group: GroupId, words: &RequestBuf) -> SentCommand {
+        match self.author {
+            0 => self.send(group, words),
+            _ => Self::new(&self.worker, &ProposalRequest::default()).send(group, words),
+        }
+    }
+
     fn send_deferred(&self, group: GroupId) {
         let deferred = DEFERRED.with_borrow_mut(|it| it.get_mut(&group).map(std::mem::take));
         for command in deferred.unwrap_or_default() {
-            drop(self.send(group, &command.words));
+            let sent = self.send_for_others(group, &command.words);
+            drop(command.sent.map(|it| it.send(sent)));
         }
+    }
+
+    /// Lets a command wait for this thread's next write to its group.
+    fn defer(&self, group: GroupId, words: RequestBuf, sent: Option<oneshot::Sender<SentCommand>>) {
+        if !DEFERRED.with_borrow(|it| it.contains_key(&group)) {
+            let groups = Self::new(&self.worker, &ProposalRequest::default());
+            let delay = self.worker.delay_shutdown();
+            tokio::task::spawn_local(async move {
+                let next_due = || DEFERRED.with_borrow(|it| Some(it.get(&group)?.first()?.due));
+                while let Some(due) = next_due().filter(|it| *it > Instant::now()) {
+                    tokio::time::sleep_until(due.into()).await;
+                }
+                groups.send_deferred(group);
+                DEFERRED.with_borrow_mut(|it| it.remove(&group));
+                drop(delay);
+            });
+        }
+        let command = DeferredCommand {
+            words,
+            due: Instant::now() + LONGEST_DEFERRAL,
+            sent,
+        };
+        DEFERRED.with_borrow_mut(|it| it.entry(group).or_default().push(command));
+    }
+
+    /// Leaves releases to the next turn. Their copies from here wait for other writes, unless no turn follows.
+    fn pass_on(&self, mut turn: SharedTurn, releases: Vec<Release>) -> Vec<SentCommand> {
+        let deferred = releases.iter().map(|release| -> SentCommand {
+            let (sender, sent) = oneshot::channel();
+            self.defer(release.group, release.command(), Some(sender));
+            Box::pin(async move {
+                match sent.await {
+                    Ok(sent) => sent.await,
+                    Err(_) => ProposalOutcome::default(),
+                }
+            })
+        });
+        let (deferred, participants) = (
+            deferred.collect(),
+            Vec::from_iter(releases.iter().map(|it| it.group)),
+        );
+        turn.end(releases);
+        let groups = Self::new(&self.worker, &ProposalRequest::default());
+        tokio::task::spawn_local(async move {
+            if tokio::time::timeout(LONGEST_DEFERRAL, turn.unclaimed())
+                .await
+                .is_ok()
+            {
+                participants
+                    .into_iter()
+                    .for_each(|it| groups.send_deferred(it));
+            }
+        });
+        deferred
     }
 
     /// The priority of a request that arrives now.
@@ -186,7 +268,7 @@ impl NodeGroups {
 }
 
 impl GroupAccess for NodeGroups {
-    type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
+    type Sent = SentCommand;
 
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
         if let Some(outcome) = self.read_here(group, words.get(0)) {
@@ -223,24 +305,30 @@ impl GroupAccess for NodeGroups {
     }
 
     fn send_later(&self, group: GroupId, words: &RequestBuf) {
-        if !DEFERRED.with_borrow(|it| it.contains_key(&group)) {
-            let groups = Self::new(&self.worker, &ProposalRequest::default());
-            let delay = self.worker.delay_shutdown();
-            tokio::task::spawn_local(async move {
-                let next_due = || DEFERRED.with_borrow(|it| Some(it.get(&group)?.first()?.due));
-                while let Some(due) = next_due().filter(|it| *it > Instant::now()) {
-                    tokio::time::sleep_until(due.into()).await;
-                }
-                groups.send_deferred(group);
-                DEFERRED.with_borrow_mut(|it| it.remove(&group));
-                drop(delay);
-            });
+        self.defer(group, RequestBuf::of(words.get(0).iter()), None);
+    }
+
+    fn send_releases(&self, releases: Vec<Release>) -> Vec<Self::Sent> {
+        // A release tells its group who has made the changes, and only this node knows.
+        match self
+            .shared_turn
+            .take()
+            .filter(|it| self.author == 0 && it.may_pass_on(&releases))
+        {
+            Some(turn) => self.pass_on(turn, releases),
+            None => releases
+                .into_iter()
+                .map(|it| self.send(it.group, &it.command()))
+                .collect(),
         }
-        let command = DeferredCommand {
-            words: RequestBuf::of(words.get(0).iter()),
-            due: Instant::now() + LONGEST_DEFERRAL,
-        };
-        DEFERRED.with_borrow_mut(|it| it.entry(group).or_default().push(command));
+    }
+
+    fn follows_releases(&self) -> bool {
+        self.follows_releases
+    }
+
+    fn note_busy(&self, key: &[u8]) {
+        self.worker.node.shared_turns.note_busy(key);
     }
 
     fn level(&self) -> Level {
