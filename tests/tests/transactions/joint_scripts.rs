@@ -12,7 +12,7 @@ use crate::backup::{await_moment, await_status, moment, path_in, restored_node};
 use crate::process::shards::groups;
 
 /// Starts two shards, and returns a hash tag of each.
-fn start(launch: &Launch) -> (Server, [String; 2]) {
+pub(super) fn start(launch: &Launch) -> (Server, [String; 2]) {
     let server = launch.start().unwrap();
     let tags = key_of_each_shard(&mut server.lines()).map(|key| format!("{{{key}}}"));
     wait_until("all slots have moved", || {
@@ -22,12 +22,12 @@ fn start(launch: &Launch) -> (Server, [String; 2]) {
     (server, tags)
 }
 
-fn unsynced_shards() -> Launch {
+pub(super) fn unsynced_shards() -> Launch {
     Launch::unsynced().unwrap().args(["--shards", "2"])
 }
 
 /// Loads a script whose `r` is `redis.call`, and returns the request that runs it with these keys.
-fn load(client: &mut Lines, script: &str, keys: [&str; 2]) -> String {
+pub(super) fn load(client: &mut Lines, script: &str, keys: [&str; 2]) -> String {
     let reply = client.call(&format!("SCRIPT LOAD \"local r = redis.call {script}\""));
     format!("EVALSHA {} 2 {}", &reply["$40|".len()..], keys.join(" "))
 }
@@ -216,4 +216,17 @@ fn a_full_disk_refuses_a_script_in_all_shards() {
     let (count, refusal) = replies.find(|it| it.1.starts_with('-')).unwrap();
     assert!(refusal.starts_with("-MISCONF"), "{refusal}");
     assert_eq!(client.call("DBSIZE"), format!(":{}", 1 + 2 * count));
+}
+
+#[test]
+fn a_script_that_computes_its_keys_stays_in_joint_commits() {
+    let (server, [a, b]) = start(&unsynced_shards());
+    let client = &mut server.lines();
+    // Every other job is in the shard of the counter.
+    let script = format!(
+        "local id = r('incr', KEYS[1]) return r('hset', (id % 2 == 0 and '{a}' or '{b}') .. id, 'f', 1)"
+    );
+    let request = load(client, &script, ["counter", "counter"]);
+    (0..200).for_each(|_| assert_eq!(client.call(&request), ":1"));
+    assert!(joint_commits(client) > 100);
 }

@@ -6,6 +6,8 @@
 mod advice;
 mod batches;
 mod blocking;
+mod bounds;
+mod busy_keys;
 mod commands;
 mod conflicts;
 mod failures;
@@ -14,6 +16,7 @@ mod joint_scripts;
 mod large_scripts;
 mod loading;
 mod many_keys;
+mod observed_pipelines;
 mod observers;
 mod operating;
 mod order;

@@ -4,8 +4,10 @@ mod batches;
 mod loan_times;
 mod lost_groups;
 mod many_keys;
+mod narrowing;
 mod rehearsals;
 mod rivals;
+mod time_floors;
 
 use std::cell::{Cell, RefCell};
 use std::pin::{Pin, pin};

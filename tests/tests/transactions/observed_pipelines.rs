@@ -1,0 +1,137 @@
+//! Pipelines on shards that subscribers, Redis replicas, feeds and caches observe.
+
+use std::collections::BTreeSet;
+
+use bailiwick_harness::lines::Lines;
+
+use super::joint_scripts::{load, start, unsynced_shards};
+use super::shards::joint_commits;
+use crate::way_out::replica_of;
+
+/// The number of items in a pipeline, and of pipelines.
+const ITEMS: usize = 40;
+const PIPELINES: usize = 10;
+
+/// Sends the items as one pipeline, and checks that none fails.
+fn run(client: &mut Lines, items: &[String]) {
+    let pipeline = items.join("\n");
+    client.send(&pipeline);
+    for line in pipeline.lines() {
+        let reply = client.read();
+        assert!(!reply.starts_with('-'), "{line}: {reply}");
+    }
+}
+
+/// The value behind each field with this name in a reply.
+fn fields<'r>(reply: &'r str, name: &str) -> Vec<&'r str> {
+    let words = Vec::from_iter(reply.split('|'));
+    let named = words.windows(3).filter(|it| it[0] == name);
+    named.map(|it| it[2]).collect()
+}
+
+#[test]
+fn they_share_commits_and_all_observers_see_their_order() {
+    let (server, tags) = start(&unsynced_shards().args(["--notify-keyspace-events", "E$"]));
+    let [client, subscriber] = &mut [server.lines(), server.lines()];
+    client.run_all(&["PREFIX SET item: FEED changes:{*}"]);
+    subscriber.call("SUBSCRIBE __keyevent@0__:set");
+    let replica = replica_of(server.port());
+    let monitor = &mut replica.lines();
+    monitor.run_all(&["MONITOR"]);
+    let script = load(client, "return r('set', ARGV[1], 1)", [&tags[0], &tags[1]]);
+    for has_scripts in [false, true] {
+        let (mut keys, before) = (Vec::new(), joint_commits(client));
+        for _ in 0..PIPELINES {
+            let items = (0..ITEMS).map(|at| {
+                let key = format!("item:{}{has_scripts}{}", tags[at % 3 % 2], keys.len());
+                keys.push(key.clone());
+                match at % 4 {
+                    1 => format!("MULTI\nSET {key} 1\nGET {key}\nEXEC"),
+                    2 if has_scripts => format!("{script} {key}"),
+                    _ => format!("SET {key} 1"),
+                }
+            });
+            run(client, &Vec::from_iter(items));
+        }
+        let commits = joint_commits(client) - before;
+        assert!(commits > 0, "with scripts: {has_scripts}");
+        for key in &keys {
+            assert_eq!(subscriber.read().rsplit('|').next(), Some(&**key));
+            let mut lines = std::iter::repeat_with(|| monitor.read().to_lowercase());
+            let set = lines.find(|it| it.contains("] \"set\""));
+            assert!(
+                set.as_ref().unwrap().contains(&format!("\"{key}\"")),
+                "{set:?} for {key}"
+            );
+        }
+    }
+    assert_eq!(client.call("WAIT 1 0"), ":1");
+    for stream in client.call("KEYS changes:*").split('|').skip(2).step_by(2) {
+        let read = format!("XRANGE {stream} - +");
+        assert_eq!(replica.lines().call(&read), client.call(&read));
+    }
+    assert_eq!(client.info("stats", "sync_full"), "1");
+}
+
+#[test]
+fn a_feed_has_the_values_and_the_name_of_each_item() {
+    let (server, tags) = start(&unsynced_shards());
+    let client = &mut server.lines();
+    client.run_all(&["PREFIX SET item: FEED changes:{*} VALUES"]);
+    let [a, b] = tags.map(|tag| format!("item:{tag}"));
+    let script = load(client, "r('incr', KEYS[1]) r('incr', KEYS[2])", [&a, &b]);
+    let before = joint_commits(client);
+    for _ in 0..PIPELINES {
+        let (alone, both) = (
+            [&a, &b].map(|key| format!("INCR {key}")),
+            format!("MULTI\nINCR {a}\nINCR {b}\nEXEC"),
+        );
+        run(
+            client,
+            &[alone[0].clone(), alone[1].clone(), both, script.clone()],
+        );
+        run(client, &[alone.clone(), alone].concat());
+    }
+    assert!(joint_commits(client) > before);
+    let streams = client.call("KEYS changes:*");
+    let feeds = streams
+        .split('|')
+        .skip(2)
+        .step_by(2)
+        .map(|it| client.call(&format!("XRANGE {it} - +")));
+    let feeds = Vec::from_iter(feeds.filter(|it| it.contains("incrby")));
+    assert_eq!(feeds.len(), 2, "{streams}");
+    let shared = feeds.iter().map(|feed| {
+        let counts = Vec::from_iter((1..=5 * PIPELINES).map(|it| it.to_string()));
+        assert_eq!(fields(feed, "value"), counts);
+        let names = fields(feed, "tx");
+        assert_eq!(BTreeSet::from_iter(&names).len(), names.len());
+        Vec::from_iter(
+            names
+                .into_iter()
+                .filter(|it| it.split(['-', '.', ':']).count() == 3),
+        )
+    });
+    let shared = Vec::from_iter(shared);
+    assert_eq!((shared[0].len(), &shared[0]), (2 * PIPELINES, &shared[1]));
+}
+
+#[test]
+fn the_reads_of_a_client_that_caches_share_the_commit_and_are_tracked() {
+    let (server, [a, b]) = start(&unsynced_shards());
+    let (cache, writer) = (&mut server.lines().resp3(), &mut server.lines());
+    cache.run_all(&["CLIENT TRACKING ON"]);
+    let before = joint_commits(writer);
+    for round in 0..PIPELINES {
+        let pair = |tag| [format!("GET {tag}r{round}"), format!("SET {tag}w 1")];
+        run(cache, &[pair(&a), pair(&b)].concat());
+        for key in [&a, &b].map(|tag| format!("{tag}r{round}")) {
+            writer.run_all(&[&format!("SET {key} 1")]);
+            assert_eq!(
+                cache.read(),
+                format!(">2|$10|invalidate|*1|${}|{key}", key.len())
+            );
+        }
+    }
+    assert!(joint_commits(writer) > before);
+}
