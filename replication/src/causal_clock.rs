@@ -132,12 +132,7 @@ impl CausalClock {
         };
         let mut moment_ms = self.moment_at(time_ms);
         let relaxed = Ordering::Relaxed;
-        if moment_ms > time_ms
-            && self
-                .stepped_ms
-                .fetch_update(relaxed, relaxed, step)
-                .is_err()
-        {
+        if moment_ms > time_ms && self.stepped_ms.try_update(relaxed, relaxed, step).is_err() {
             moment_ms -= 1;
         }
         self.raise(moment_ms + 1);

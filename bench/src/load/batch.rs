@@ -72,7 +72,7 @@ impl Batch {
         }
         let mut slices = [IoSlice::new(&[]); SLICES];
         let (mut from, mut values) = (self.sent, 0);
-        for (pair, (at, value)) in slices.chunks_exact_mut(2).zip(shared) {
+        for (pair, (at, value)) in slices.as_chunks_mut::<2>().0.iter_mut().zip(shared) {
             pair[0] = IoSlice::new(&self.bytes[from..*at]);
             pair[1] = IoSlice::new(&pool[value.clone()]);
             (from, values) = (*at, values + 1);

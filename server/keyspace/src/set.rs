@@ -176,7 +176,6 @@ impl Set {
     }
 
     /// Returns the members, starting at number `from`. Their pages stay held.
-    #[must_use]
     pub fn iter_from(&self, from: usize) -> Box<dyn Iterator<Item = Member<'_>> + '_> {
         match &self.0 {
             Members::Ints(ints) => Box::new(ints.iter_from(from).map(Member::Int)),

@@ -45,7 +45,7 @@ impl Span {
 ///
 /// Invariant: the spans are sorted, not empty, and do not touch. So equal sets have equal spans.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Context(SmallVec<[Span; 1]>);
+pub(crate) struct Context(SmallVec<Span, 1>);
 
 impl Context {
     pub(crate) fn of(mut spans: Vec<Span>) -> Self {

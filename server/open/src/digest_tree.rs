@@ -37,8 +37,8 @@ impl Branch {
         };
         if self.depth < store.digits {
             let (bits, digits) = (4 * (store.digits - self.depth), self.digits as usize);
-            for index in digits << bits..(digits + 1) << bits {
-                let range = &store.ranges[index];
+            let first = digits << bits;
+            for (index, range) in (first..).zip(&store.ranges[first..first + (1 << bits)]) {
                 if range.digest != 0 && is_shared(index) {
                     add(index >> (bits - 4), range.digest, range.entries.len());
                 }

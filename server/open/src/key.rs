@@ -9,7 +9,7 @@ use crate::codec::{Input, put_bytes, put_varint};
 pub(crate) struct Key {
     pub position: u64,
     pub db: u32,
-    pub name: SmallVec<[u8; 24]>,
+    pub name: SmallVec<u8, 24>,
 }
 
 impl Key {
@@ -17,7 +17,7 @@ impl Key {
         Self {
             position: KeyHash::of(name, seed).0,
             db,
-            name: SmallVec::from_slice(name),
+            name: SmallVec::from(name),
         }
     }
 

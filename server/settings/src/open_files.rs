@@ -177,7 +177,7 @@ pub fn used() -> usize {
 pub fn admit() -> bool {
     let count = |clients| (clients < room()).then_some(clients + 1);
     CLIENTS
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count)
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, count)
         .is_ok()
 }
 

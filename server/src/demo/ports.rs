@@ -41,7 +41,7 @@ pub(super) fn free_pairs(nodes: usize) -> io::Result<Vec<(Address, Address)>> {
     }
     let addresses = held.iter().map(TcpListener::local_addr);
     let addresses = addresses.collect::<io::Result<Vec<_>>>()?;
-    let pairs = addresses.chunks_exact(2);
+    let pairs = addresses.as_chunks::<2>().0.iter();
     Ok(pairs.map(|pair| (pair[0].into(), pair[1].into())).collect())
 }
 

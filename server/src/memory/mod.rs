@@ -26,7 +26,9 @@ use bailiwick_group::group::{Group, Rests};
 use bailiwick_keyspace::{DefragCursor, DefragStep};
 use bailiwick_runtime::{threads, ticks, wait};
 use bailiwick_settings::system;
-use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
+use libmimalloc_sys::{
+    mi_collect, mi_option_page_max_reclaim, mi_option_purge_delay, mi_option_set,
+};
 
 use crate::node::Node;
 use census::Census;
@@ -84,9 +86,6 @@ impl MemoryThread {
 }
 
 fn tune_allocator() {
-    // The crate has no names for these options.
-    const PURGE_DELAY_MS: mi_option_t = 15;
-    const PAGE_MAX_RECLAIM: mi_option_t = 41;
     /// A delay so long that the purge is never due by itself.
     const NEVER_MS: c_long = 1 << 30;
     /// Pages of one block size that a thread takes back when it frees a block in them. Only its
@@ -94,8 +93,8 @@ fn tune_allocator() {
     const OWNED_PAGES: c_long = 4;
     // SAFETY: plain calls without pointers, which are allowed at any time.
     unsafe {
-        mi_option_set(PURGE_DELAY_MS, NEVER_MS);
-        mi_option_set(PAGE_MAX_RECLAIM, OWNED_PAGES);
+        mi_option_set(mi_option_purge_delay, NEVER_MS);
+        mi_option_set(mi_option_page_max_reclaim, OWNED_PAGES);
         // The first touch of a huge page clears two megabytes, which causes stalls of milliseconds
         // when many segments are copied at once. Reads do not measurably gain from huge pages.
         libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0);

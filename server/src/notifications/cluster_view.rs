@@ -161,7 +161,7 @@ impl ClusterPeers for ClusterView {
         };
         let contact = |standing: &bailiwick_group::group::Standing, group: GroupId| {
             if standing.leads() {
-                return Some(own).filter(|_| has_majority(group));
+                return has_majority(group).then_some(own);
             }
             standing.leader().filter(|leader| linked.contains(leader))
         };

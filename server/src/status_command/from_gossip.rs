@@ -96,7 +96,7 @@ fn elements(reply: &Resp2Frame) -> &[Resp2Frame] {
 }
 
 fn field<'r>(map: &'r Resp2Frame, name: &str) -> &'r Resp2Frame {
-    let mut pairs = elements(map).chunks_exact(2);
+    let mut pairs = elements(map).as_chunks::<2>().0.iter();
     let found = pairs.find(|pair| bytes(&pair[0]) == name.as_bytes());
     found.map_or(&Resp2Frame::Null, |pair| &pair[1])
 }

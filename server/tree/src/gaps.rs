@@ -9,7 +9,7 @@ use crate::node::{Node, filled, items_before};
 use crate::tree::{CountedTree, End};
 
 /// Has room for two bottom nodes, so that a single change needs no allocation on any level.
-type Row<P> = SmallVec<[P; 64]>;
+type Row<P> = SmallVec<P, 64>;
 
 /// Items of an old version, and those in their place in a new one. One range may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]

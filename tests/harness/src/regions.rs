@@ -342,7 +342,9 @@ pub fn in_map<'v>(map: &'v Value, name: &str) -> Option<&'v Value> {
             .find(|(key, _)| is_it(key))
             .map(|(_, value)| value),
         Value::List(words) => words
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .find(|pair| is_it(&pair[0]))
             .map(|pair| &pair[1]),
         _ => None,

@@ -169,8 +169,8 @@ impl Clients {
             items.pop();
             return (format!("VERSIONS {key}"), Purpose::Read(items.clone()));
         }
-        let removals = Some(items[number].removals)
-            .filter(|_| items[number].open_removals == 0 && letter != 't');
+        let removals =
+            (items[number].open_removals == 0 && letter != 't').then_some(items[number].removals);
         (
             addition(letter, key, number),
             Purpose::Add(number, removals),

@@ -141,10 +141,7 @@ pub(super) fn encode(id: u64, members: &[u64]) -> Bytes {
 }
 
 pub(super) fn decode(entry: &Bytes) -> (u64, Vec<u64>) {
-    let mut numbers = entry.chunks_exact(8).map(|chunk| {
-        let chunk: [u8; 8] = chunk.try_into().unwrap();
-        u64::from_le_bytes(chunk)
-    });
+    let mut numbers = entry.as_chunks().0.iter().copied().map(u64::from_le_bytes);
     let id = numbers.next().unwrap();
     (id, numbers.filter(|number| *number != 0).collect())
 }

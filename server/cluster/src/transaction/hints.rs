@@ -99,7 +99,7 @@ impl ScriptHints {
     pub(super) fn expects_rival(&self) -> bool {
         let count_down = |left: u32| left.checked_sub(1);
         (self.wary_attempts)
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
             .is_ok()
     }
 

@@ -27,7 +27,7 @@ use crate::work::Work;
 const SPLICE: usize = 128;
 
 /// One result for each match; `None` where its type did not fit.
-pub type Results<R> = SmallVec<[Option<R>; 1]>;
+pub type Results<R> = SmallVec<Option<R>, 1>;
 
 /// Makes the changes of one command. All its methods fail if they exceed a limit.
 pub struct Editor<'a> {
@@ -80,7 +80,7 @@ impl<'a> Editor<'a> {
     ) -> Result<Results<R>> {
         let matches = path.select(self.root())?;
         self.expect_changes(matches.len());
-        let mut order: SmallVec<[usize; 2]> = (0..matches.len()).collect();
+        let mut order: SmallVec<usize, 2> = (0..matches.len()).collect();
         order.sort_unstable_by_key(|index| (Reverse(matches[*index]), *index));
         let mut results: Results<R> = matches.iter().map(|_| None).collect();
         for index in order {

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::btree_map::{BTreeMap, Entry};
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::pattern::PatternCache;
 use super::select::select;
@@ -100,7 +100,7 @@ impl Operand<'_> {
             Self::Root(segments) => (current, root.select(segments)?),
             Self::Literal(value) => (
                 Node::root(value.view(), current.work()),
-                smallvec![Place::default()],
+                SmallVec::from([Place::default()]),
             ),
         })
     }

@@ -20,7 +20,7 @@ use filter::Filter;
 pub use probe::Reach;
 
 /// The values that a path selects, in the order of replies.
-pub type Matches = SmallVec<[Place; 2]>;
+pub type Matches = SmallVec<Place, 2>;
 
 /// A parsed path.
 #[derive(Debug)]

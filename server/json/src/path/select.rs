@@ -1,6 +1,6 @@
 //! Applying the segments of a path, one after the other.
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::filter::FilterRoot;
 use super::{Matches, Segment, Selector};
@@ -13,7 +13,7 @@ use crate::work::STEP;
 pub(super) fn select(segments: &[Segment<'_>], root: Node<'_>) -> Result<Matches> {
     let mut selection = Selection {
         root: FilterRoot::new(root),
-        found: smallvec![root.place()],
+        found: SmallVec::from([root.place()]),
     };
     let mut cursor = root.cursor();
     for segment in segments {

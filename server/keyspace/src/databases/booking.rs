@@ -145,7 +145,7 @@ impl Keyspace {
                 .is_none_or(|at| position < *at)
         };
         let scopes = self.ledger.rules.of(key).filter(|it| is_passed(it.prefix));
-        for scope in SmallVec::<[_; 2]>::from_iter(scopes) {
+        for scope in SmallVec::<_, 2>::from_iter(scopes) {
             self.ledger.book(scope, booking);
         }
     }

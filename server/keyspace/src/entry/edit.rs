@@ -54,11 +54,11 @@ impl Entry {
 
     /// Replaces the expiry, and keeps the value.
     pub(crate) fn set_expiry(&mut self, expires_at_ms: Option<i64>, stamp: Stamp) {
-        let copy: SmallVec<[u8; COPIED_BYTES]>;
+        let copy: SmallVec<u8, COPIED_BYTES>;
         let value = match self.0.stored() {
             Stored::Object(object) => Stored::Object(object),
             Stored::Inline(kind, bytes) if bytes.len() <= COPIED_BYTES => {
-                copy = SmallVec::from_slice(bytes);
+                copy = SmallVec::from(bytes);
                 Stored::Inline(kind, &copy)
             }
             long @ Stored::Inline(..) => {

@@ -38,7 +38,7 @@ pub(super) enum PrefixChild<T> {
 #[derive(Clone, Debug)]
 pub(super) struct PrefixLeaf<T> {
     index: Index<u64>,
-    pub entries: SmallVec<[PrefixEntry<T>; FAN_OUT]>,
+    pub entries: SmallVec<PrefixEntry<T>, FAN_OUT>,
     pub prefixes: Vec<Prefix>,
 }
 

@@ -22,14 +22,13 @@ impl Crc {
     /// Updates the checksum with the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         let mut crc = self.0;
-        let mut words = bytes.chunks_exact(8);
-        for word in words.by_ref() {
-            let word: [u8; 8] = word.try_into().expect("chunks of eight");
+        let (words, rest) = bytes.as_chunks();
+        for &word in words {
             let mixed = (crc ^ u64::from_le_bytes(word)).to_le_bytes();
             // The first byte is followed by seven more.
             crc = (0..8).fold(0, |sum, at| sum ^ TABLES[7 - at][usize::from(mixed[at])]);
         }
-        for &byte in words.remainder() {
+        for &byte in rest {
             crc = TABLES[0][usize::from(crc as u8 ^ byte)] ^ crc >> 8;
         }
         self.0 = crc;

@@ -203,7 +203,7 @@ fn hash_of<P: Copy>(
     }
     let mut hash = Hash::default();
     hash.prepare(parts.len() / 2, 0, layout);
-    for pair in parts.chunks_exact(2) {
+    for pair in parts.as_chunks::<2>().0 {
         let mut is_new = false;
         show(pair[0], &mut |field| {
             show(pair[1], &mut |value| {
@@ -238,7 +238,7 @@ fn packed_sorted_set(parts: &[Element<'_>], layout: &Layout) -> Result<SortedSet
         return Err(Stop::Malformed);
     }
     let mut set = SortedSet::expecting(parts.len() / 2, 0, layout);
-    for pair in parts.chunks_exact(2) {
+    for pair in parts.as_chunks::<2>().0 {
         let score = match pair[1] {
             Element::Int(number) => number as f64,
             Element::Bytes(text) => parse_score(text).ok_or(Stop::Malformed)?,

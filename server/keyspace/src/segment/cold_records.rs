@@ -158,9 +158,9 @@ fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 impl<'a> ColdRecord<'a> {
-    pub(super) fn whole_key(&self) -> smallvec::SmallVec<[u8; 64]> {
-        let mut key = smallvec::SmallVec::from_slice(self.key[0]);
-        key.extend_from_slice(self.key[1]);
+    pub(super) fn whole_key(&self) -> smallvec::SmallVec<u8, 64> {
+        let mut key = smallvec::SmallVec::from(self.key[0]);
+        key.extend(self.key[1]);
         key
     }
 

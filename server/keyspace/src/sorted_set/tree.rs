@@ -254,7 +254,7 @@ impl Tree {
     /// Returns the number of elements from `rank` to the end of the largest node that both trees
     /// share there. `other_rank` is the same place in the other tree.
     pub(super) fn shared_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
-        let theirs: SmallVec<[_; 8]> = other.path(other_rank).map(|it| it.0).collect();
+        let theirs: SmallVec<_, 8> = other.path(other_rank).map(|it| it.0).collect();
         let mut ours = self.path(rank);
         let shared = ours.find(|(node, _)| theirs.iter().any(|it| Shared::ptr_eq(it, node)));
         shared.map_or(0, |(node, before)| node.len() - before)

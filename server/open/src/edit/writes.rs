@@ -100,7 +100,7 @@ impl Edit<'_> {
             return;
         }
         let siblings = self.state().get(slot);
-        let mut dropped = SmallVec::<[(Dot, Dot, Tally); 2]>::new();
+        let mut dropped = SmallVec::<(Dot, Dot, Tally), 2>::new();
         for version in siblings.0.iter().filter(|it| self.is_own_series(it)) {
             if let Some((last, tally)) = version.tally().and_then(|it| siblings.last_removal(it))
                 && (siblings.is_spent(version) || version.is_removal() && version.dot != last.dot)

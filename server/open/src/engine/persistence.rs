@@ -16,7 +16,7 @@ use crate::wire::Message;
 
 /// What happens when the journal is on disk.
 pub(super) enum Held {
-    Reply(Origin, SmallVec<[u8; 24]>),
+    Reply(Origin, SmallVec<u8, 24>),
     Send(NodeId, Message, u64, Vec<u8>),
     /// Frames carry this generation from then on.
     Generation(u64),

@@ -22,7 +22,7 @@ use crate::wire::Message;
 
 const DAMAGED: &str = "ERR the value is damaged, and no node with an intact copy can be reached";
 
-type Nodes = SmallVec<[NodeId; 4]>;
+type Nodes = SmallVec<NodeId, 4>;
 
 #[derive(Default)]
 pub(super) struct Reads {

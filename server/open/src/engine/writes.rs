@@ -52,7 +52,7 @@ struct Write {
     reply: Vec<u8>,
     delta: Vec<u8>,
     quorum: Quorum,
-    stored: SmallVec<[NodeId; 4]>,
+    stored: SmallVec<NodeId, 4>,
     retry_at_ms: u64,
     deadline_ms: u64,
 }
@@ -105,7 +105,7 @@ impl Engine {
             self.outbox.trace = None;
             match outcome {
                 Ok(()) if is_write => {
-                    let reply = Held::Reply(request.origin, SmallVec::from_slice(&reply));
+                    let reply = Held::Reply(request.origin, SmallVec::from(&reply[..]));
                     self.hold_until(request.deadline_ms, reply);
                 }
                 Ok(()) => self.reply(request.origin, &reply),
@@ -252,7 +252,7 @@ impl Engine {
             let able = self
                 .members()
                 .filter(|it| self.config.takes_keys(*it) && self.accepts(*it, is_removal));
-            let able: SmallVec<[NodeId; 8]> = able.collect();
+            let able: SmallVec<NodeId, 8> = able.collect();
             self.is_quorum(&request.key, &able, quorum)
         };
         if has_quorum(quorum.is_removal) {

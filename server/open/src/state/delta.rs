@@ -19,7 +19,7 @@ const EXPIRY: u8 = 5;
 pub(crate) struct Delta<'a> {
     pub context: Context,
     /// Sorted by dot.
-    pub versions: SmallVec<[(Slot<'a>, Version); 1]>,
+    pub versions: SmallVec<(Slot<'a>, Version), 1>,
 }
 
 impl<'a> Delta<'a> {

@@ -35,7 +35,7 @@ pub(crate) struct State {
     pub context: Context,
     /// The latest time of any version that this copy has held.
     pub newest_us: u64,
-    whole: SmallVec<[Version; 1]>,
+    whole: SmallVec<Version, 1>,
     elements: Option<Box<Elements>>,
     /// XOR of the hashes of the live dots.
     live: u64,
@@ -110,7 +110,7 @@ impl State {
     }
 
     pub(crate) fn merge(&mut self, delta: Delta<'_>) {
-        let removed: SmallVec<[Dot; 4]> = self.removed_by(&delta).map(|it| it.1.dot).collect();
+        let removed: SmallVec<Dot, 4> = self.removed_by(&delta).map(|it| it.1.dot).collect();
         removed.into_iter().for_each(|dot| self.remove(dot));
         if let Some(elements) = self.elements.as_mut().filter(|it| it.log.is_some()) {
             // These were removed before they got here, but a peer may still have them.

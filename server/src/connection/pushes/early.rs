@@ -3,7 +3,6 @@
 //! A request for a far or lost group must not delay messages, or keep cached values of other keys
 //! alive. So pushes overtake its reply, apart from those that the request itself may have caused.
 
-use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::task::Poll;
@@ -129,7 +128,7 @@ impl Connection {
 
 impl EarlyPushes {
     /// Sends pushes as they arrive. It can be cancelled at any time; the rest is then in `unsent`.
-    async fn send(&mut self, worker: &Worker, client: &Client, stream: &mut Stream) -> Infallible {
+    async fn send(&mut self, worker: &Worker, client: &Client, stream: &mut Stream) -> ! {
         let queue = &client.push_queue;
         loop {
             // The queue wakes this task by itself.
@@ -146,7 +145,7 @@ impl EarlyPushes {
             .await;
             let Ok(written @ 1..) = stream.write(&self.unsent).await else {
                 // The request is completed, and writing its reply ends the connection.
-                return pending().await;
+                pending::<!>().await
             };
             self.has_sent = true;
             self.unsent.drain(..written);
@@ -157,7 +156,7 @@ impl EarlyPushes {
     }
 }
 
-async fn release_held(worker: &Worker, client: &Client) -> Infallible {
+async fn release_held(worker: &Worker, client: &Client) -> ! {
     let started = Instant::now();
     loop {
         tokio::time::sleep(HELD_FOR).await;

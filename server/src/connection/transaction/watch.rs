@@ -183,9 +183,10 @@ fn conclude<T>(
 fn watch_states(reply: &[u8], keys: usize) -> Result<Vec<WatchState>, CommandError> {
     match internal_request::parse(reply) {
         Ok(Reply::Bulk(Some(bytes))) if bytes.len() == 8 * keys => {
-            let states = bytes.chunks_exact(8);
-            let state = |bytes: &[u8]| bytes.try_into().map(u64::from_le_bytes).unwrap_or(0);
-            Ok(states.map(|bytes| WatchState(state(bytes))).collect())
+            let states = bytes.as_chunks().0.iter();
+            Ok(states
+                .map(|it| WatchState(u64::from_le_bytes(*it)))
+                .collect())
         }
         Ok(_) => Err(CommandError::text("ERR unexpected reply from a group")),
         Err(failure) => Err(CommandError::composed(failure.to_string())),

@@ -33,7 +33,7 @@ impl DefaultChannels {
                 .unwrap_or(inner)
                 .split(|it| *it == b' ');
             let has_named = words.any(names_channels) || selector == Some(true);
-            selector = Some(has_named).filter(|_| !rule.ends_with(b")"));
+            selector = (!rule.ends_with(b")")).then_some(has_named);
             if selector.is_none() && !has_named {
                 rule.pop();
                 rule.extend_from_slice(b" allchannels)");

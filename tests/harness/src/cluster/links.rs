@@ -81,7 +81,7 @@ impl Cluster {
 }
 
 fn field(link: &Value, name: &str) -> Option<String> {
-    let mut pairs = link.list().chunks_exact(2);
+    let mut pairs = link.list().as_chunks::<2>().0.iter();
     let value = &pairs.find(|pair| pair[0] == Value::bytes(name))?[1];
     Some(
         value

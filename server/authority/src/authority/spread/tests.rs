@@ -119,7 +119,7 @@ fn a_prefix_is_carved_and_folded_and_a_late_carve_changes_nothing() {
     let (late, _) = told(&groups[0], b"a:", OTHER);
     assert!(groups[0].relocate(&range().name(b""), ROOT).is_err());
     tell_all(&mut groups, b"a:", false);
-    assert_eq!(groups[1].holes_of(b"a:"), [b"a:b:"[..].into()]);
+    assert_eq!(groups[1].holes_of(b"a:"), [Box::<[u8]>::from(&b"a:b:"[..])]);
     let _ = groups[0].drop_prefix(b"a:").unwrap();
     groups[0].advance(b"a:", 1, Level::V8).unwrap();
     tell_all(&mut groups, b"a:", true);

@@ -425,7 +425,7 @@ fn an_answer_that_makes_no_sense_gives_no_wrong_reply() {
         let sent = step(&mut request_sender, 0);
         let answer = done(request_batch_of(&sent[0].1), 1, &vec![one; replies]);
         request_sender.receive(NodeId(1), answer, 1);
-        let answered: Vec<_> = request_sender.take_answered().drain(..).collect();
+        let answered = std::mem::take(request_sender.take_answered());
         assert_eq!(answered.len(), 2, "{replies} answers to two of {word}");
         for proposal in answered {
             assert!(proposal.outcome.replies.starts_with(b"-UNCERTAIN "));

@@ -57,7 +57,7 @@ impl ScoreTree {
         let indexes = first.indexes().start..last.indexes().end;
         self.leaves.visit(indexes, reverse, &mut |_, leaf| {
             if skipped < leaf.count() {
-                let mut members: SmallVec<[_; 64]> = leaf.iter().collect();
+                let mut members: SmallVec<_, 64> = leaf.iter().collect();
                 if reverse {
                     members.reverse();
                 }

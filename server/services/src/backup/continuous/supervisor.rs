@@ -114,7 +114,7 @@ impl BackupSupervisor {
         {
             (self.setup, self.streams) = (None, BTreeMap::new());
             (self.read_back, self.scans) = (ReadBack::new(), TargetScans::new());
-            for (_, group) in self.core.group_replicas.all().iter() {
+            for group in self.core.group_replicas.all().values() {
                 group.set_backup_age(None);
             }
             self.forget_pruning();

@@ -55,7 +55,7 @@ pub(crate) fn full_prefixes<'a>(
     keyspace: &Keyspace,
     command: &Command,
     args: Args<'a>,
-) -> SmallVec<[&'a [u8]; 2]> {
+) -> SmallVec<&'a [u8], 2> {
     let full_above = |key| keyspace.ledger.full_above(key);
     let is_outside = |at| full_above(args.arg(at)).next().is_none();
     // An internal command is judged by those that it runs.
@@ -111,7 +111,7 @@ pub(crate) fn run_bounded(
     }
     let carried = args.iter().map(|it| it.len() as u64).sum::<u64>();
     let scopes = written_keys(command, args).flat_map(|key| limits.of(key));
-    let mut rooms = SmallVec::<[_; 2]>::from_iter(scopes.map(|it| {
+    let mut rooms = SmallVec::<_, 2>::from_iter(scopes.map(|it| {
         let claimed = ctx
             .keyspace
             .ledger

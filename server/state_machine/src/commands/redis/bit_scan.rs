@@ -66,7 +66,9 @@ fn first_in_slice(bytes: &[u8], bits: (usize, usize), wanted: bool) -> Option<us
         // Starts with large steps: the compiler turns this comparison into a few vector
         // instructions.
         let steps = inner
-            .chunks_exact(64)
+            .as_chunks::<64>()
+            .0
+            .iter()
             .take_while(|step| **step == [barren; 64])
             .count();
         let from = first + 1 + 64 * steps;

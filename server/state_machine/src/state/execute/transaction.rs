@@ -44,7 +44,7 @@ impl Execution<'_> {
         if len > 1 {
             (self.applier.state.keyspace).prefetch(keys[..len].iter().copied());
         }
-        let mut commands = SmallVec::<[_; USUAL_STEPS]>::new();
+        let mut commands = SmallVec::<_, USUAL_STEPS>::new();
         for step in &transaction.steps {
             if let LoggedStep::Command(call) = *step {
                 self.applier.check_database(call.database)?;

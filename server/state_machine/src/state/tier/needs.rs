@@ -47,7 +47,7 @@ pub struct NeededValues {
     /// Holds the pages that were in memory. `None` before the first paged value.
     pages: Option<PageNeeds>,
     /// By the address of the entry.
-    consumed: SmallVec<[(usize, Consumed); 4]>,
+    consumed: SmallVec<(usize, Consumed), 4>,
     /// The time of their entry, if the commands are logged, and can no longer be refused.
     logged_at_ms: Option<i64>,
 }

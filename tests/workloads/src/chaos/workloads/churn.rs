@@ -91,7 +91,7 @@ impl Workload for Churn {
     fn step(&self, client: usize, caller: &mut Caller<'_>, rng: &mut Rng) -> Result<bool> {
         let now = caller.context.now();
         let is_due = |next: &AtomicU64, period| {
-            next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| {
+            next.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| {
                 (it <= now).then_some(now + period)
             })
             .is_ok()

@@ -99,7 +99,7 @@ fn has_nothing(value: &Value) -> bool {
             found.map(|(_, value)| value)
         }
         list => {
-            let mut pairs = list.list().chunks_exact(2);
+            let mut pairs = list.list().as_chunks::<2>().0.iter();
             let found = pairs.find(|pair| pair[0] == Value::bytes(wanted));
             found.map(|pair| &pair[1])
         }

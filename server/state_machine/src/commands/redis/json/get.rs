@@ -39,7 +39,7 @@ const NEEDS_RESP3: CommandError =
     CommandError::text("ERR FORMAT argument is not supported on RESP2");
 
 struct GetOptions<'a> {
-    paths: SmallVec<[&'a [u8]; 2]>,
+    paths: SmallVec<&'a [u8], 2>,
     style: Style<'a>,
     format: ReplyFormat,
 }

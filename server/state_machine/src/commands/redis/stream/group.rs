@@ -274,7 +274,7 @@ fn edit<R>(
 fn xack(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (key, name) = (args.arg(1), args.arg(2));
     let ids = args.iter().skip(3).map(|arg| id::strict(arg, 0));
-    let ids = ids.collect::<Result<smallvec::SmallVec<[_; 4]>, _>>();
+    let ids = ids.collect::<Result<smallvec::SmallVec<_, 4>, _>>();
     // Without the group, a bad ID is no error, and below level 8 the key is not accessed.
     if ids.is_err() || ctx.level.lacks(Feature::REDIS_8_EVENTS) {
         let stream = ctx.peek_object::<Stream>(key)?;

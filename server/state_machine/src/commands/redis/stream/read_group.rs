@@ -130,7 +130,7 @@ fn check(
     ctx: &WriteContext<'_>,
     request: &ReadRequest<'_>,
     group: &[u8],
-) -> Result<SmallVec<[StreamId; 4]>, CommandError> {
+) -> Result<SmallVec<StreamId, 4>, CommandError> {
     let mut ids = SmallVec::new();
     for (key, word) in request.streams() {
         let stream = ctx.object::<Stream>(key)?;
@@ -187,7 +187,7 @@ impl Delivery<'_> {
             &[]
         };
         let (entries, limit) = (self.entries, at_most(request.count));
-        let mut delivered = SmallVec::<[StreamId; 16]>::new();
+        let mut delivered = SmallVec::<StreamId, 16>::new();
         if let Some(start) = start.filter(|_| count < limit) {
             entries.visit(EntryRange::starting_at(start), |entry| {
                 lag::advance(self.group, entries, entry.id, self.level);

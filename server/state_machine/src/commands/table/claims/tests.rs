@@ -90,9 +90,10 @@ fn draw<'t>(tokens: &mut impl Iterator<Item = &'t str>, rng: &mut fastrand::Rng)
             }
             "..." => Vec::new(),
             "<" => draw(tokens, rng),
-            "[" => Some(draw(tokens, rng))
-                .filter(|_| rng.u8(..3) == 0)
-                .unwrap_or_default(),
+            "[" => {
+                let words = draw(tokens, rng);
+                if rng.u8(..3) == 0 { words } else { Vec::new() }
+            }
             name if name.starts_with(char::is_lowercase) => vec![argument(name, rng)],
             word => vec![word],
         };

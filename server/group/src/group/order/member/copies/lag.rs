@@ -67,7 +67,7 @@ impl Member {
         let has_majority = heard.len() + 1 > members / 2;
         let decided = heard.iter().map(|status| status.decided);
         let decided = decided.fold(self.replica.decided(), LogIndex::max);
-        self.note_decided(Some(decided).filter(|_| has_majority), now);
+        self.note_decided(has_majority.then_some(decided), now);
         let [settled, _] = self.copies.lag.marks.0;
         let is_fit = |it: &&Status| !it.is_idle && !it.is_full && it.decided >= settled;
         let fit = heard.iter().filter(is_fit).count();
