@@ -124,7 +124,7 @@ fn the_reads_of_a_client_that_caches_share_the_commit_and_are_tracked() {
     let before = joint_commits(writer);
     for round in 0..PIPELINES {
         let pair = |tag| [format!("GET {tag}r{round}"), format!("SET {tag}w 1")];
-        run(cache, &[pair(&a), pair(&b)].concat());
+        run(cache, &[pair(&a), pair(&b), pair(&a), pair(&b)].concat());
         for key in [&a, &b].map(|tag| format!("{tag}r{round}")) {
             writer.run_all(&[&format!("SET {key} 1")]);
             assert_eq!(

@@ -64,8 +64,9 @@ fn a_redis_replica_gets_each_part_in_one_transaction_before_wait_returns() {
     });
     let mut parts = Vec::from_iter(parts);
     parts.sort_unstable();
+    // Two phases send the list that was lent as one value, and a joint commit sends its two commands.
     assert!(
-        parts == [[0, 2], [3, 0]] && !stream.contains("never"),
+        matches!(parts[..], [[0, 2 | 3], [3, 0]]) && !stream.contains("never"),
         "{stream}"
     );
     let lists = [
