@@ -161,6 +161,12 @@ injected_bugs! {
     RoundTripsIgnored,
     /// A group's steady time follows a step of the wall clocks.
     ClockStepFollowed,
+/// Each shard of a joint commit writes a record of its own, and only the first is synced.
+RoundTorn,
+/// A shard applies its entry of a joint commit before the others hold back their reads.
+RoundShownEarly,
+/// A shard votes for a joint commit although its keys are locked or moving.
+RoundIgnoresLocks,
 }
 
 static OF_PROCESS: OnceLock<InjectedBug> = OnceLock::new();

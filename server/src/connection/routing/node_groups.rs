@@ -18,6 +18,7 @@ use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Recipient};
 use bailiwick_replication::{CausalClock, Feature, GroupId, Level};
+use bailiwick_runtime::rare;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
     ANONYMOUS_READER, GroupView, Handler, LocalGroups, Outcome, PartCommand, Progress, Rehearsal,
@@ -208,6 +209,7 @@ impl NodeGroups {
             deferred.collect(),
             Vec::from_iter(releases.iter().map(|it| it.group)),
         );
+        rare::mark("releases-passed-on");
         turn.end(releases);
         let groups = Self::new(&self.worker, &ProposalRequest::default());
         tokio::task::spawn_local(async move {

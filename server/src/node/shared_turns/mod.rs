@@ -21,6 +21,7 @@ use bailiwick_group::group::{Host, NodeServices};
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{Feature, GroupId, NodeId};
+use bailiwick_runtime::rare;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -171,6 +172,7 @@ impl SharedTurns {
 
     fn send(&self, to: NodeId, message: TurnMessage) {
         match self.host.get().and_then(Weak::upgrade) {
+            _ if rare::fails("turn-message-lost") => {}
             Some(host) if host.me().node == to => self.handle(to, message),
             Some(host) => {
                 _ = host

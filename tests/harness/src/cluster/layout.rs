@@ -58,6 +58,7 @@ impl NodeAddresses {
     /// The flags of a node without a file.
     pub(super) fn joining_flags(&self, node: u32, options: &Options) -> Vec<String> {
         let entry = match node {
+            1 if options.shards > 1 => format!("--shards {}", options.shards),
             1 => "--found test".to_owned(),
             _ => format!("--join {}", self.peers[&1]),
         };

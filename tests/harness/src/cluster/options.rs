@@ -49,6 +49,8 @@ pub struct Options {
     pub http: bool,
     /// True if nodes join node 1 instead of reading a file; their links then bypass the relay.
     pub joined: bool,
+    /// With more than one, the only node of such a cluster founds it by the setting `shards`.
+    pub shards: usize,
     /// True if nodes have a `sentinel-port`.
     pub sentinel: bool,
     /// True for slow elections: see [`Options::steady`].
@@ -81,6 +83,7 @@ impl Options {
             tls: false,
             http: false,
             joined: false,
+            shards: 1,
             sentinel: false,
             steady: false,
             program: None,

@@ -94,6 +94,8 @@ pub(crate) const NARROW: &str = "narrow";
 pub(crate) const TLS: &str = "tls";
 pub(crate) const JOINED: &str = "joined";
 pub(crate) const S3: &str = "s3";
+/// A node without other nodes spreads the empty prefix over its shards.
+pub(crate) const SHARDS: &str = "shards";
 
 pub(crate) const SETTINGS: &[Setting] = &[
     // Round trips of 80 or 200 ms between regions.
@@ -161,6 +163,11 @@ pub(crate) const HOMES: &[Home] = &[
         prefixes: &["each:1:", "each:2:"],
     },
     Home {
+        name: SHARDS,
+        orders: &["PREFIX CREATE root: GROUP root"],
+        prefixes: &["shard:1:", "shard:2:"],
+    },
+    Home {
         name: "planned",
         orders: &[
             "GROUP CREATE planned REGIONS {rule}",
@@ -182,8 +189,9 @@ pub(crate) const MOVING: &str = "moving:";
 pub(crate) const NEED_REGIONS: [&str; 2] = ["far", "fresh-readers"];
 
 /// Features, each with another that it brings along.
-const PREREQUISITES: [(&str, &str); 3] = [
+const PREREQUISITES: [(&str, &str); 4] = [
     ("renewed-certificates", TLS),
+    (SHARDS, JOINED),
     ("new-addresses", JOINED),
     (S3, "backups"),
 ];

@@ -9,7 +9,7 @@ use fastrand::Rng;
 
 use super::faults::{FAULTS, can_preload};
 use super::features::{
-    EXCLUSIONS, HOMES, JOINED, NARROW, NEED_REGIONS, ON_REQUEST, SETTINGS, SHAPES, Shape,
+    EXCLUSIONS, HOMES, JOINED, NARROW, NEED_REGIONS, ON_REQUEST, SETTINGS, SHAPES, SHARDS, Shape,
     WRONG_FIRST_CLOCKS, with_prerequisite,
 };
 use super::gaps::Gaps;
@@ -244,6 +244,7 @@ fn fits(name: &str, shape: &Shape) -> bool {
     (name == shape.name || SHAPES.iter().all(|it| it.name != name))
         && (shape.has_regions() || !NEED_REGIONS.contains(&name))
         && (name != NARROW || shape.regions.len() > 1)
+        && (name != SHARDS || shape.regions.len() == 1)
         && (name != WRONG_FIRST_CLOCKS || can_preload(shape))
         && WORKLOADS
             .iter()

@@ -25,7 +25,7 @@ use super::certificates::Certificates;
 use super::clock_errors::draw_seconds;
 use super::context::Context;
 use super::features::{
-    FIXED_GROUPS, HOMES, JOINED, MOVING, NARROW, S3, SETTINGS, TLS, WRONG_FIRST_CLOCKS,
+    FIXED_GROUPS, HOMES, JOINED, MOVING, NARROW, S3, SETTINGS, SHARDS, TLS, WRONG_FIRST_CLOCKS,
 };
 use super::{Scenario, checks};
 use crate::s3;
@@ -352,6 +352,7 @@ fn options(scenario: &Scenario, directory: &Path) -> Result<Options> {
             .map(|it| (it, shape.region_of(it).to_owned()))
             .collect(),
         joined: scenario.has(JOINED),
+        shards: if scenario.has(SHARDS) { 3 } else { 1 },
         relayed: !scenario.has(JOINED),
         relayed_within_regions: true,
         relay_host: scenario.has("name-server").then_some(RELAY_HOST),

@@ -11,6 +11,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::ItemOutput;
 use bailiwick_state_machine::state::EffectSink;
 use parking_lot::{Condvar, Mutex};
@@ -94,6 +95,7 @@ impl RoundOrder {
 }
 
 fn report_sorted(mut shards: Vec<ShardOutput>) {
+    rare::mark("round-reported-in-order");
     let mut items = Vec::new();
     for (at, shard) in shards.iter_mut().enumerate() {
         items.extend(shard.items.drain(..).map(|it| (at, it)));

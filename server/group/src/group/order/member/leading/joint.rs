@@ -4,6 +4,7 @@
 //! requests of the next entry, so no such reason arises in between.
 
 use bailiwick_frame::Args;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::State;
@@ -63,6 +64,7 @@ impl Member {
                 part.request.has_command(|command, database, args| {
                     database >= state.keyspace.databases()
                         || state.not_served(&command, args).is_some()
+                            && !injected_bug::is_on(InjectedBug::RoundIgnoresLocks)
                 })
             });
         let time_ms = (self.shared.time_ms(&state, now)).max(self.leading.builder.time_ms());

@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bailiwick_keyspace::AccessClock;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Wal;
-use bailiwick_runtime::wait;
+use bailiwick_runtime::{rare, wait};
 use bailiwick_state_machine::commands::{
     Counters, ItemOutputs, JointSteps, ShardCalls, WaitingShard, lookup_logged,
 };
@@ -33,8 +34,10 @@ impl Runtime {
         let _gate = shared.rounds.gate.lock();
         let (host, inbox) = (this.host.clone(), this.inbox.clone());
         // A stuck write may have no entries, and then does not show in the vote.
-        let may_write =
-            host.is_lone() && this.stuck.is_none() && wal.has_room(round.bytes as u64).is_ok();
+        let may_write = host.is_lone()
+            && !rare::fails("round-refused")
+            && this.stuck.is_none()
+            && wal.has_room(round.bytes as u64).is_ok();
         let offer = this.member.vote(&parts, boot_ns()).filter(|_| may_write);
         let vote = offer.map(|time| RoundVote {
             group: this.id,
@@ -51,7 +54,7 @@ impl Runtime {
             })
         });
         let Some(time) = agreed else {
-            return;
+            return rare::mark("round-cancelled");
         };
         let calls = round.run().map(|it| &it.result.shares[parts[0].ticket]);
         if let Some(calls) = calls {
@@ -81,10 +84,13 @@ impl Runtime {
             return;
         }
         this.traces.note_written(start_ns, must_sync);
+        rare::delay("round-written");
         this.note_written(&write, write.entries.iter().map(|it| it.len()).sum());
         shared.rounds.entry.store(write.first.0, Ordering::SeqCst);
         // No shard applies its entry before all have told their readers that theirs are decided.
-        round.meet();
+        if !injected_bug::is_on(InjectedBug::RoundShownEarly) {
+            round.meet();
+        }
         if let Some(counters) = script_counters.take_if(|_| !round.has_messages()) {
             shared.note_joint_steps(this.id, &counters);
         }
@@ -150,6 +156,14 @@ fn add_calls(part: &mut ProposalRequest, calls: &ShardCalls) {
 /// Writes the record of a round. A refused one is repeated as a whole, which the shards take for a
 /// stalled write; false if the node shuts down meanwhile.
 fn write_record(all: &[ShardWrite], wal: &Wal, host: &Host, inbox: &Inbox) -> bool {
+    if let [first, rest @ ..] = all
+        && !rest.is_empty()
+        && injected_bug::is_on(InjectedBug::RoundTorn)
+    {
+        let unsynced = Vec::from_iter(rest.iter().map(|it| (it.group, &*it.write)));
+        return write_record(std::slice::from_ref(first), wal, host, inbox)
+            && wal.write_logs(&unsynced, false, true).is_ok();
+    }
     let writes = Vec::from_iter(all.iter().map(|it| (it.group, &*it.write)));
     let (is_binding, mut is_reported) = (all.iter().any(|it| it.write.is_binding), false);
     while let Err(error) = wal.write_logs(&writes, is_binding, true) {
