@@ -54,11 +54,10 @@ pub fn bailiwick_program() -> Result<PathBuf> {
         return Ok(path);
     }
     let running = std::env::current_exe().context("cannot tell where this program is")?;
-    // Test programs are in `deps`, the others beside it.
+    // Test programs are in `build/PACKAGE/HASH/out`, the others beside it.
     let directory = running.parent().context("a program has a directory")?;
-    let candidates = [directory.join("bailiwick"), directory.join("../bailiwick")];
-    let found = candidates.iter().find(|path| path.is_file());
-    found.cloned().with_context(|| {
+    let mut candidates = directory.ancestors().take(5).map(|it| it.join("bailiwick"));
+    candidates.find(|path| path.is_file()).with_context(|| {
         format!(
             "there is no bailiwick program in {} or above it; build it with \
              `cargo build -p bailiwick-server`, or name one in BAILIWICK_BIN",
