@@ -20,6 +20,11 @@ pub fn scope(task: impl Future<Output = ()>) -> impl Future<Output = ()> {
     CURRENT.scope(Cell::new(None), task)
 }
 
+/// Lets a new task continue in the current span of this one.
+pub fn inherited<F: Future>(task: F) -> impl Future<Output = F::Output> {
+    CURRENT.scope(Cell::new(CURRENT.try_with(Cell::get).ok().flatten()), task)
+}
+
 /// Sets the parent of the proposals that this task submits from now on.
 pub fn set(span: Option<SpanContext>) {
     // There is no place any more while a task is being dropped.

@@ -29,7 +29,7 @@ use crate::connection::reads::Reads;
 use crate::connection::scripts::listeners_of;
 use crate::connection::{blocking, keys_named};
 use crate::node::lanes::{LaneResult, ReleaseWatch};
-use crate::worker::Worker;
+use crate::worker::{Worker, current_span};
 
 /// Whether these keys can be used in one transaction: all nodes know how, and no key is open.
 pub(crate) fn can_span<'k>(worker: &Worker, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
@@ -177,7 +177,7 @@ async fn coordinate(
     let (worker, delay) = (worker.clone(), worker.delay_shutdown());
     let mut lent = Proposal::new(proposal.mailbox.clone(), proposal.ticket);
     mem::swap(proposal, &mut *lent);
-    let coordinator = spawn_local(async move {
+    let coordinator = spawn_local(current_span::inherited(async move {
         let mut conclusion = census::run(&worker, &groups, &mut lent, start.met).await;
         conclusion.effort.conflicts += start.conflicts;
         let effort = match lent.is_answered() {
@@ -186,7 +186,7 @@ async fn coordinate(
         };
         drop(delay);
         (lent, effort)
-    });
+    }));
     let Ok((returned, effort)) = coordinator.await else {
         // The thread is shutting down, and is about to end this task too.
         return pending().await;
