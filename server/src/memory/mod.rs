@@ -95,9 +95,6 @@ fn tune_allocator() {
     unsafe {
         mi_option_set(mi_option_purge_delay, NEVER_MS);
         mi_option_set(mi_option_page_max_reclaim, OWNED_PAGES);
-        // The first touch of a huge page clears two megabytes, which causes stalls of milliseconds
-        // when many segments are copied at once. Reads do not measurably gain from huge pages.
-        libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0);
     }
 }
 
