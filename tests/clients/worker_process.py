@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 
+SECOND_SIGNAL_AFTER_S = 10
 END_WITHIN_S = 60
 
 
@@ -24,4 +25,9 @@ def running(words, environment=None):
         yield
     finally:
         worker.terminate()
-        worker.wait(END_WITHIN_S)
+        try:
+            worker.wait(SECOND_SIGNAL_AFTER_S)
+        except subprocess.TimeoutExpired:
+            # RQ misses a signal between the end of a job and its wait for the next one.
+            worker.terminate()
+            worker.wait(END_WITHIN_S)
