@@ -74,6 +74,41 @@ fn they_share_commits_and_all_observers_see_their_order() {
 }
 
 #[test]
+fn no_write_overtakes_an_earlier_one_that_takes_two_phases() {
+    let (server, [a, b]) = start(&unsynced_shards().args(["--notify-keyspace-events", "E$"]));
+    let [client, subscriber] = &mut [server.lines(), server.lines()];
+    subscriber.call("SUBSCRIBE __keyevent@0__:set");
+    let both = format!("MULTI\nMSET {a}1 x {b}1 x\nSINTERCARD 2 {a}none {b}none\nEXEC");
+    for later in [&a, &b]
+        .map(|tag| format!("{tag}2"))
+        .iter()
+        .cycle()
+        .take(200)
+    {
+        run(client, &[both.clone(), format!("SET {later} x")]);
+        let events = [(); 3].map(|()| subscriber.read());
+        assert!(events[2].ends_with(later), "{events:?}");
+    }
+}
+
+#[test]
+fn a_narrowed_intersection_misses_an_absent_set_once() {
+    let (server, [a, b]) = start(&unsynced_shards().args(["--notify-keyspace-events", "Em"]));
+    let [client, subscriber] = &mut [server.lines(), server.lines()];
+    let members = String::from_iter((0..1000).map(|it| format!(" m{it}")));
+    client.run_all(&[&format!("SADD {b}large{members}")]);
+    subscriber.call("SUBSCRIBE __keyevent@0__:keymiss");
+    let both = format!("MULTI\nSADD {a}small 1\nSINTER {a}small {b}large {a}none\nEXEC");
+    run(client, &[both, "GET end".to_owned()]);
+    let events = [(); 2].map(|()| subscriber.read());
+    assert!(
+        events[0].ends_with("none") && events[1].ends_with("end"),
+        "{events:?}"
+    );
+    assert_eq!(client.info("stats", "keyspace_misses"), "2");
+}
+
+#[test]
 fn a_feed_has_the_values_and_the_name_of_each_item() {
     let (server, tags) = start(&unsynced_shards());
     let client = &mut server.lines();

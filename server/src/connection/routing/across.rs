@@ -20,7 +20,7 @@ use tokio::task::spawn_local;
 
 use super::ask::prepared;
 use super::node_groups::NodeGroups;
-use super::{Routing, census, lane, note_involved};
+use super::{Routing, census, joint, lane, note_involved};
 use crate::connection::caller::Caller;
 use crate::connection::measure::across::{note_batched, note_transaction};
 use crate::connection::pushes::defer_own_messages;
@@ -249,6 +249,10 @@ async fn conclude(
         return;
     };
     let groups = &proposal.outcome.involved;
+    if joint::shows_order(&worker.node) {
+        // Otherwise the client's next write could be reported before the participants' shares of this one.
+        released.await_groups(groups).await;
+    }
     if !changes_cached_keys(worker, &proposal.request, found) {
         released.await_moves(groups).await;
     } else if !released.await_groups(groups).await {

@@ -37,7 +37,7 @@ fn may_join(worker: &Worker, fit: &BatchFit) -> bool {
 }
 
 /// Whether Redis replicas or subscribers have to see the shards of this node in the order of a pipeline.
-fn shows_order(node: &Node) -> bool {
+pub(super) fn shows_order(node: &Node) -> bool {
     node.core.host().is_some_and(|it| it.is_lone())
         && (node.replicas.feed().is_some()
             || node.pubsub.has_listeners()

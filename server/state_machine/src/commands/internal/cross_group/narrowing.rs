@@ -12,6 +12,7 @@ use bailiwick_keyspace::Keyspace;
 use super::calls::KeyPlace;
 use super::router::{RoutedCommand, RoutedReply};
 use super::sandbox::Sandbox;
+use crate::commands::key_change::ChangeKind;
 use crate::commands::{Command, CommandError, Group, Pages, lookup_logged};
 
 /// Maximum number of members that all operands together are asked for.
@@ -98,9 +99,22 @@ impl RoutedCommand<'_, '_> {
         command: &Command,
         args: Args<'_>,
     ) -> RoutedReply {
+        let counters = self.ctx.counters;
+        let (hits, misses, first) = (
+            counters.hits.get(),
+            counters.misses.get(),
+            counters.key_changes.len(),
+        );
         std::mem::swap(self.ctx.keyspace, keyspace);
         let reply = self.run_at_hand(command, args);
         std::mem::swap(self.ctx.keyspace, keyspace);
+        // The operands were looked up when they were measured.
+        counters.hits.set(hits);
+        counters.misses.set(misses);
+        counters.key_changes.with_list(|list| {
+            list.extract_if(first.., |it| it.what == ChangeKind::Missed)
+                .for_each(drop);
+        });
         reply
     }
 
@@ -142,6 +156,7 @@ impl RoutedCommand<'_, '_> {
         base: Operand<'_>,
     ) -> Result<Keyspace, CommandError> {
         let listed = match base.kind {
+            _ if base.len == 0 => Vec::new(),
             OperandKind::Set => self.piece(&[b"SMEMBERS", base.key])?,
             OperandKind::SortedSet => self.piece(&[b"ZRANGE", base.key, b"0", b"-1"])?,
             OperandKind::Other => Vec::new(),
