@@ -129,6 +129,9 @@ long_injected() {
     step find_bug UpkeepWaitsForGroup 'isolation' five-nodes,isolation,kill-majority,long-faults
     step find_bug LookupWithinConnectTimeout 'name-server' three-nodes,registers,name-server
     step find_bug ClockStepFollowed 'the lifetime of .* is wrong' regions,expiry,clock-step
+    step find_bug RoundTorn 'transactions' one-node,shards,transactions,power-cut-all
+    step find_bug RoundShownEarly 'transactions' one-node,shards,transactions,rare-windows,checkpoint
+    step find_bug RoundIgnoresLocks 'transactions' one-node,shards,transactions,rare-windows,move
 }
 
 # Arguments: an injected bug, a pattern for the expected failure, and the features.
