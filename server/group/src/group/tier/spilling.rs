@@ -275,7 +275,10 @@ impl Shared {
         }
         if !step.is_empty() {
             rare::delay("tier-values-written");
-            let mut state = (0..LOCK_TRIES).find_map(|_| self.state.try_write())?;
+            let Some(mut state) = (0..LOCK_TRIES).find_map(|_| self.state.try_write()) else {
+                walk.note_skipped_step();
+                return None;
+            };
             step.apply(&mut state.keyspace);
             self.memory.note(state.memory_bytes());
         }

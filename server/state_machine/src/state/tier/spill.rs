@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bailiwick_ids::{Feature, Level};
+use bailiwick_ids::{Feature, Level, LogIndex};
 use bailiwick_keyspace::{
     AccessClock, AccessPolicy, ColdValue, Entry, Object, PageStore, Segment, SegmentCursor,
     TierMove,
@@ -37,6 +37,9 @@ const PAGES_SHARE: u64 = 4;
 const BACKLOG_HOT_BYTES: usize = 8 << 20;
 /// A paged value counts as idle after so many seconds.
 const IDLE_S: u32 = 60;
+
+/// A walk counts as exhausted after so many rounds that have changed nothing. The last resorts take fewer.
+const FRUITLESS_ROUNDS: u32 = 8;
 
 /// What a step is to achieve.
 #[derive(Clone, Copy)]
@@ -68,6 +71,9 @@ pub struct SpillWalk {
     /// The size of the pages that it has passed in the present table.
     table_page_bytes: u64,
     residue: Residue,
+    /// The last entry and the least memory at the end of the rounds since that entry.
+    least_memory: Option<(LogIndex, usize)>,
+    fruitless_rounds: u32,
 }
 
 /// A value in memory that could go.
@@ -234,11 +240,30 @@ impl SpillWalk {
                 // Readers refill the cache, so writers must not wait until it stays empty.
                 self.has_found = step.freed_bytes >= goal.excess_bytes;
             }
-            self.is_exhausted = !std::mem::take(&mut self.has_found);
+            let is_fruitless = self.count_round(state, goal);
+            self.is_exhausted = !std::mem::take(&mut self.has_found) || is_fruitless;
             self.is_settled =
                 !(std::mem::take(&mut self.has_recalled) | tier.has_new_work.swap(false, Relaxed));
         }
         step
+    }
+
+    /// Whether the last rounds have freed nothing, whatever they have found. Entries wait for a walk that
+    /// is not exhausted, and only an entry may end what keeps a value in memory.
+    fn count_round(&mut self, state: &State, goal: SpillGoal<'_>) -> bool {
+        let (applied, bytes) = (state.applied, state.memory_bytes());
+        match self.least_memory {
+            Some((entry, least)) if entry == applied && bytes >= least && goal.excess_bytes > 0 => {
+                self.fruitless_rounds = self.fruitless_rounds.saturating_add(1);
+            }
+            _ => (self.least_memory, self.fruitless_rounds) = (Some((applied, bytes)), 0),
+        }
+        self.fruitless_rounds >= FRUITLESS_ROUNDS
+    }
+
+    /// Notes that a step did not get the lock of the state, and so says nothing about its values.
+    pub fn note_skipped_step(&mut self) {
+        self.fruitless_rounds = 0;
     }
 
     /// Frees what the cache and the watched values have beyond their shares.

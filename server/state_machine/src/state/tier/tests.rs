@@ -509,3 +509,29 @@ fn pages_are_read_ahead_and_calls_leave_no_loans() {
             .ends_with("key 'q'")
     );
 }
+
+#[test]
+fn a_walk_whose_values_never_leave_is_exhausted_until_the_next_entry() {
+    let mut replica = TieredReplica::new();
+    for line in ["", "SET k value"] {
+        replica.run(line);
+    }
+    let (tier, clock) = (replica.state.tier.clone().unwrap(), &AccessClock::default());
+    let goal = SpillGoal {
+        excess_bytes: 1,
+        is_near_maxmemory: false,
+        writable_bytes: Some(u64::MAX),
+        has_room: false,
+        clock,
+    };
+    // No step is applied, so each round finds the same value.
+    let round_is_exhausted = |state: &State| {
+        let mut walk = tier.walk();
+        while !walk.plan(&tier, state, goal).ends_round {}
+        walk.is_exhausted()
+    };
+    assert!(!round_is_exhausted(&replica.state));
+    assert!((0..20).any(|_| round_is_exhausted(&replica.state)));
+    replica.run("SET other value");
+    assert!(!round_is_exhausted(&replica.state));
+}
