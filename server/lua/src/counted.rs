@@ -227,12 +227,16 @@ pub(super) unsafe extern "C-unwind" fn maxn(state: *mut lua_State) -> c_int {
         while ffi::lua_next(state, 1) != 0 {
             ffi::lua_pop(state, 1);
             if ffi::lua_type(state, -1) == ffi::LUA_TNUMBER {
-                most = ffi::lua_tonumber(state, -1).max(most);
+                // Below level 8, -0 counts as greater than 0 on x86-64. `f64::max` leaves that to the compiler.
+                let key = ffi::lua_tonumber(state, -1);
+                if key > most || key == most && cfg!(target_arch = "x86_64") {
+                    most = key;
+                }
             }
             count_portion(state, &mut steps, VALUE_STEPS);
         }
         count_many(state, steps, 1);
-        // The processor decides which zero is the greater.
+
         if portable::is_portable() {
             most = most.abs();
         }
