@@ -4,7 +4,7 @@
 //! the oldest transaction that has met a conflict keeps the younger ones away, so none starves.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bailiwick_authority::authority::NotServed;
@@ -378,7 +378,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             (self.priority, groups.hints(), &predictor.forecast)
             && (self.effort.conflicts > 0
 // Only a rehearsal has to see those releases applied.
-|| (!groups.follows_releases() || predictor.needs_rehearsal(&plan)) && hints.expects_rival())
+|| (!groups.inherits_releases() || predictor.needs_rehearsal(&plan)) && hints.expects_rival())
         {
             let wait = RivalWait {
                 groups,
@@ -484,12 +484,19 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         outline: PlanOutline,
     ) -> AttemptEnd<G::Sent> {
         let Findings {
-            keys, predictor, ..
+            keys,
+            predictor,
+            promises,
+            ..
         } = &mut self.findings;
         self.effort.rehearsals += 1;
         predictor.reach(PredictionStage::Rehearsed);
         let has_new_keys = match end {
             Ok(RehearsalEnd::Predicted(forecast)) => {
+                // A batch rather cuts the items with such verdicts.
+                if !self.request.is_batch {
+                    raise_promises(promises, forecast.prediction.verdict_bytes.clone());
+                }
                 predictor.adopt(*forecast, &self.request, keys)
             }
             Ok(RehearsalEnd::Found(key)) => {
@@ -639,11 +646,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 // The predictor has dealt with these.
                 Setback::Large(_) | Setback::Mismatch { .. } | Setback::Undone { .. } => {}
                 Setback::TooLarge(group) => large.push(group),
-                Setback::NeedsRoom(sizes) => {
-                    // The values may grow until the next attempt.
-                    let promises = sizes.into_iter().map(|(group, it)| (group, it + it / 8));
-                    self.findings.promises.extend(promises);
-                }
+                Setback::NeedsRoom(sizes) => raise_promises(&mut self.findings.promises, sizes),
                 Setback::UnknownDelay(group, time_ms) => {
                     (self.decider_time, self.late_decider) = (Some((group, time_ms)), Some(group));
                     // Reservations have to last from one such slow attempt to the next.
@@ -822,6 +825,17 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         };
         self.findings.decider = Some(*next.ok_or(Ending::Failed(error))?);
         Ok(())
+    }
+}
+
+/// Has participants promise room for verdicts of these sizes, which may grow until the next attempt.
+fn raise_promises(
+    promises: &mut BTreeMap<GroupId, usize>,
+    sizes: impl IntoIterator<Item = (GroupId, usize)>,
+) {
+    for (group, bytes) in sizes {
+        let promised = promises.entry(group).or_default();
+        *promised = (bytes + bytes / 8).max(*promised);
     }
 }
 

@@ -93,7 +93,7 @@ pub trait GroupAccess {
     }
 
     /// Whether the releases of the last transaction on the same keys precede the first attempt.
-    fn follows_releases(&self) -> bool {
+    fn inherits_releases(&self) -> bool {
         false
     }
 

@@ -73,8 +73,8 @@ pub(super) struct NodeGroups {
     /// Keeps the lane of a lone transaction waiting, but not for a lock.
     pub(super) lane_turn: RefCell<Option<oneshot::Sender<()>>>,
     shared_turn: RefCell<Option<SharedTurn>>,
-    /// See [`GroupAccess::follows_releases`].
-    follows_releases: bool,
+    /// See [`GroupAccess::inherits_releases`].
+    inherits_releases: bool,
     memory: Arc<MemoryAccount>,
 }
 
@@ -94,14 +94,14 @@ impl NodeGroups {
             turn: RefCell::new(None),
             lane_turn: RefCell::new(None),
             shared_turn: RefCell::new(None),
-            follows_releases: false,
+            inherits_releases: false,
             memory: worker.node.clients.memory.account(),
         }
     }
 
     /// Sends the releases of the turn before, and holds this one until its own are due.
     pub(super) fn begin_shared_turn(&mut self, mut turn: SharedTurn) {
-        self.follows_releases = !turn.inherited.is_empty();
+        self.inherits_releases = !turn.inherited.is_empty();
         for release in turn.inherited.drain(..) {
             drop(self.send_for_others(release.group, &release.command()));
         }
@@ -325,8 +325,8 @@ impl GroupAccess for NodeGroups {
         }
     }
 
-    fn follows_releases(&self) -> bool {
-        self.follows_releases
+    fn inherits_releases(&self) -> bool {
+        self.inherits_releases
     }
 
     fn note_busy(&self, key: &[u8]) {

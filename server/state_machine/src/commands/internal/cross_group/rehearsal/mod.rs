@@ -27,17 +27,18 @@ use bailiwick_authority::transactions::{
 };
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_ids::{Feature, GroupId, Level};
+use bailiwick_keyspace::{Entry, Keyspace};
 
 pub(super) use try_command::try_calls;
 pub use view::GroupView;
 
-use super::KeyScope;
 use super::calls::parse_call;
 use super::key_hashing::MapByKey;
 use super::part::PartStep;
 use super::router::CallRouter;
 use super::sandbox::{INPUT, Sandbox};
 use super::scratch::run_steps;
+use super::{KeyScope, UNPROMISED_BYTES};
 use crate::commands::redis::script::too_many_steps;
 use crate::commands::{
     CommandError, Group, Handler, QUICK_STEPS, ScriptInput, Scripts, StepBudget, lookup_logged,
@@ -47,6 +48,8 @@ use keys::KnownKey;
 use source::{Interruption, RehearsedSource, RunRecord};
 use view::{GroupBasis, Overlay, UNKNOWN_BASIS};
 
+/// What a changed key adds to a verdict beside its name and value: the heads of a record and an event.
+const CHANGE_BYTES: usize = 16;
 /// Number of guesses at which the first run ends.
 const FIRST_GUESSES: usize = 256;
 /// Number of runs after which others get the thread, and the caller can check its deadline.
@@ -134,6 +137,8 @@ pub struct Prediction {
     pub reads_time: bool,
     /// True if a participant may choose IDs of a stream, which then have to agree with that time.
     pub needs_pins: bool,
+    /// The estimated sizes of the verdicts that need room to be promised.
+    pub verdict_bytes: BTreeMap<GroupId, usize>,
 }
 
 /// The result of [`Rehearsal::run`].
@@ -410,12 +415,41 @@ impl Rehearsal {
         // The decider meets any other error itself, after the same calls.
         let router = CallRouter::new(&source, &calls);
         let outcome = run_steps(&mut ctx, steps, &scope, &router, calls.pin, out);
-        let record = RunRecord {
+        let mut record = RunRecord {
             reads_time: router.has_read_time.get(),
             ..source.finish(steps.len())
         };
+        if self.setup.level.has(Feature::VERDICT_ROOM) {
+            record.verdict_bytes = self.long_verdicts(&sandbox.keyspace);
+        }
         // A loop may be endless only because of a guess.
         (outcome != Err(CommandError::StepBudget) || record.guesses > 0).then_some(record)
+    }
+
+    /// Estimates the verdicts that need a promise, from the lent keys that a run has changed in `scratch`.
+    fn long_verdicts(&self, scratch: &Keyspace) -> BTreeMap<GroupId, usize> {
+        let databases =
+            Vec::from_iter((0..scratch.databases()).filter(|it| scratch.len_of(*it) > 0));
+        let mut sizes = BTreeMap::<GroupId, usize>::new();
+        for (key, known) in self
+            .keys
+            .iter()
+            .filter(|it| it.1.group != self.setup.decider && it.1.loaded_at > 0)
+        {
+            let entries = databases.iter().filter_map(|it| scratch.entry(*it, key));
+            let had_value = known.entries.as_ref().is_some_and(|it| !it.is_empty());
+            // A copy has the version 0 until it is written.
+            let written: usize = entries
+                .clone()
+                .filter(|it| it.version() > 0)
+                .map(Entry::memory_bytes)
+                .sum();
+            if written > 0 || had_value && entries.count() == 0 {
+                *sizes.entry(known.group).or_default() += written + 2 * key.len() + CHANGE_BYTES;
+            }
+        }
+        sizes.retain(|_, it| *it > UNPROMISED_BYTES);
+        sizes
     }
 
     /// Returns `None` if the steps have to run again, because keys have changed places.
@@ -526,6 +560,7 @@ impl Rehearsal {
             large: large.map(|it| it.0.clone()).collect(),
             key_counts: self.key_counts(),
             used: record.used,
+            verdict_bytes: record.verdict_bytes,
             // A run that lacks a value has stopped early.
             reads_time: record.reads_time || record.lacks_whole,
         }

@@ -57,6 +57,8 @@ pub(super) struct RunRecord {
     pub(super) has_runaway: bool,
     /// True if a script has called `TIME`.
     pub(super) reads_time: bool,
+    /// See [`Prediction::verdict_bytes`](super::Prediction::verdict_bytes).
+    pub(super) verdict_bytes: BTreeMap<GroupId, usize>,
     pub(super) interruption: Option<Interruption>,
 }
 
