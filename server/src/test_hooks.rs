@@ -3,15 +3,18 @@
 //! | variable | effect |
 //! |---|---|
 //! | `BAILIWICK_INJECTED_BUG` | injects the bug with this name |
-//! | `BAILIWICK_RARE_SEED` | delays and fails the steps of protocols, as this number selects |
+//! | `BAILIWICK_RARE_SEED` | delays and fails the steps of protocols, and switches off optimizations, as this number selects |
+//! | `BAILIWICK_WITHOUT` | switches off the optimizations of transactions with these names, separated by commas |
 //! | `BAILIWICK_MARKS` | appends the rare states that the node reaches to this file |
 
 use std::env::var_os;
 
 use anyhow::Context;
+use bailiwick::node::OPTIMIZATIONS;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::injected_io_bug::InjectedIoBug;
 use bailiwick_runtime::rare;
+use bailiwick_transaction::Optimizations;
 
 /// Applies the variables. An invalid value is an error, or a test could pass without its hook.
 pub(crate) fn enable() -> anyhow::Result<()> {
@@ -24,9 +27,16 @@ pub(crate) fn enable() -> anyhow::Result<()> {
                 .inject_into_process(),
         }
     }
+    if let Some(names) = var_os("BAILIWICK_WITHOUT") {
+        let rest = Optimizations::except(&names.to_string_lossy());
+        let rest = rest.context("BAILIWICK_WITHOUT names an unknown optimization")?;
+        OPTIMIZATIONS.get_or_init(|| rest);
+    }
     if let Some(seed) = var_os("BAILIWICK_RARE_SEED") {
         let seed = seed.to_string_lossy().parse();
-        rare::enable_sites(seed.context("BAILIWICK_RARE_SEED is not a number")?);
+        let seed = seed.context("BAILIWICK_RARE_SEED is not a number")?;
+        rare::enable_sites(seed);
+        OPTIMIZATIONS.get_or_init(|| Optimizations::of_seed(seed));
     }
     if let Some(path) = var_os("BAILIWICK_MARKS") {
         rare::record_marks(path.as_ref())

@@ -1,7 +1,7 @@
 //! The data path of a cluster: from a request to the groups that serve its keys.
 //!
-//! [`routing`] decides where a request runs. [`proxy`] runs it on other nodes, [`transaction`] in
-//! several groups at once, [`near`] on a read replica, and [`open_replicas`] in an open prefix.
+//! [`routing`] decides where a request runs. [`proxy`] runs it on other nodes, [`near`] on a read
+//! replica, and [`open_replicas`] in an open prefix; `bailiwick-transaction` runs it in several groups.
 //! [`cluster_node`] joins these with links and threads, and [`overlay`] reaches the nodes to which
 //! there is no link. [`NodeCore`] gives connections and the control plane access to all of it.
 
@@ -25,7 +25,6 @@ pub mod proxy;
 pub mod remote;
 pub mod residency;
 pub mod routing;
-pub mod transaction;
 pub mod upgrade_notices;
 
 pub use node_core::NodeCore;

@@ -308,7 +308,6 @@ impl Connection {
         {
             return Break(self.end_proposal(pass));
         }
-        self.scripting.has_rights_to_add |= needs_rights;
         let item = Item::command(pass.next, database, command);
         self.gather(pass, item, target, command.runs_script())
     }
@@ -562,7 +561,7 @@ impl Connection {
         let is_across = self.routing.is_across(&slot.request);
         slot.request.times_each = caller.node.hotkeys.is_on();
         if slot.request.runs_script {
-            self.scripting.prepare(caller, slot);
+            scripts::prepare(caller, slot, is_across);
         }
         if is_monitored(caller) {
             self.observers.show_gathered(caller, &mut slot.request);

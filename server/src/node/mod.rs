@@ -13,13 +13,10 @@ mod entrance;
 mod error_counts;
 mod following;
 pub mod key_sizes;
-mod key_turns;
-pub(crate) mod lanes;
 pub(crate) mod limit_figures;
 mod monitor;
 mod new_masters;
 mod pause;
-pub(crate) mod payoff;
 pub mod prefix_stats;
 pub mod rates;
 pub(crate) mod readiness;
@@ -45,7 +42,6 @@ use std::time::Instant;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::node_core::Place;
 use bailiwick_cluster::routing::function_hold::HoldTurns;
-use bailiwick_cluster::transaction::ScriptHints;
 use bailiwick_control::handoff::Handoffs;
 use bailiwick_control::joining::RosterService;
 use bailiwick_control::planner::PlannerService;
@@ -54,7 +50,8 @@ use bailiwick_frame::Args;
 use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::group::profiler::Profiler;
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls};
+use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls, ShownCall};
+use bailiwick_transaction::{Lanes, Optimizations, ScriptHints};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -63,7 +60,6 @@ pub(crate) use cluster_policies::RULES_NEED_UPGRADE;
 pub use cluster_settings::ClusterSettings;
 pub use diagnostics::DiagnosticsService;
 pub use entrance::ClusterEntrance;
-pub use key_turns::{KeyTurn, KeyTurns};
 pub use monitor::Monitors;
 pub use pause::{Pause, PauseMode};
 
@@ -90,6 +86,9 @@ use rates::Rates;
 use stats::WorkerStats;
 use status_reports::StatusReports;
 use topology::SlotCache;
+
+/// The optimizations of transactions that this process uses, if a test has switched some off.
+pub static OPTIMIZATIONS: OnceLock<Optimizations> = OnceLock::new();
 
 /// Duration in microseconds above which a command is not fast, on a machine that can keep up.
 const FAST_US: i64 = 1000;
@@ -145,15 +144,15 @@ pub struct Node {
     pub notifications: Arc<Notifications>,
     /// `CLIENT PAUSE`.
     pub pause: Pause,
-    /// The order of this node's transactions across groups.
-    pub key_turns: Arc<KeyTurns>,
-    /// The same among the nodes of this region.
+    /// Where transactions across groups wait for each other.
+    pub(crate) lanes: Lanes,
+    /// The groups that have kept a lane waiting, and have not answered since.
+    pub(crate) silent_groups: parking_lot::RwLock<BTreeSet<GroupId>>,
+    /// The order of transactions among the nodes of this region.
     pub(crate) shared_turns: Arc<shared_turns::SharedTurns>,
     pub script_hints: ScriptHints,
     /// The threads for rehearsals that must not run on a connection's.
     pub(crate) slow_rehearsals: slow_rehearsals::SlowRehearsals,
-    /// The proposals that wait to share such a transaction.
-    pub(crate) lanes: lanes::Lanes,
     /// The requests that wait for keys of several groups.
     pub wait_lines: Arc<wait_lines::WaitLines>,
     /// Following Redis servers.
@@ -372,11 +371,11 @@ impl Node {
             notifications,
             pubsub,
             pause: Pause::default(),
-            key_turns: Arc::default(),
+            silent_groups: parking_lot::RwLock::default(),
             shared_turns: Arc::default(),
             script_hints: ScriptHints::default(),
             slow_rehearsals: slow_rehearsals::SlowRehearsals::new(),
-            lanes: lanes::Lanes::default(),
+            lanes: Lanes::default(),
             wait_lines: Arc::default(),
             following: Following::default(),
             status_reports: Mutex::default(),
@@ -509,7 +508,10 @@ impl Node {
         }
         if !called.shown.is_empty() {
             let limits = self.settings.load().client_output_buffer_limit;
-            for (database, words) in &called.shown {
+            for ShownCall {
+                database, words, ..
+            } in &called.shown
+            {
                 let words = words.iter().map(|word| &**word);
                 self.monitors
                     .push_queue(now_us(), *database, ("lua", words), &limits);

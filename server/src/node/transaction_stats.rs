@@ -6,9 +6,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bailiwick_authority::transactions::LockCounts;
-use bailiwick_cluster::transaction::Effort;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
+use bailiwick_transaction::Effort;
 use parking_lot::Mutex;
 
 use super::Node;

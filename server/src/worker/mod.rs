@@ -14,7 +14,6 @@ mod buffer_pool;
 pub mod current_span;
 pub mod linger;
 mod record_expiry;
-mod release_delay;
 mod slots;
 mod socket_batch;
 pub(crate) mod stream;
@@ -44,7 +43,6 @@ use tokio::task::{JoinHandle, LocalSet};
 pub use abandoned_waiters::AbandonedWaiters;
 use blocking_lanes::BlockingLanes;
 pub use buffer_pool::BufferPool;
-pub(crate) use release_delay::ReleaseDelay;
 use slots::Slots;
 pub use socket_batch::{Socket, SocketBatch, SocketEvent};
 pub use stream::{READ_BYTES, Stream};
@@ -80,8 +78,6 @@ pub struct Worker {
     /// Empty proposals for tickets.
     spare_proposals: RefCell<Vec<Box<Proposal>>>,
     pending: RefCell<Vec<Box<Proposal>>>,
-    /// Present while a [`ReleaseDelay`] is in effect.
-    release_delay: RefCell<Option<tokio::sync::oneshot::Sender<()>>>,
     /// Time at which the first timed one of the pending proposals came; 0 if there is none.
     pending_since_ns: Cell<u64>,
     /// Time at which the last answers came.
@@ -183,7 +179,6 @@ impl Worker {
             slots: Slots::default(),
             spare_proposals: RefCell::default(),
             pending: RefCell::default(),
-            release_delay: RefCell::new(None),
             pending_since_ns: Cell::new(0),
             answered_ns: Cell::new(0),
             committer: RefCell::default(),
@@ -253,7 +248,6 @@ impl Worker {
     /// Has the pending proposals submitted after the tasks that are ready.
     #[inline]
     fn wake_committer(&self) {
-        self.release_delay.take();
         if let Some(waker) = self.committer.borrow_mut().take() {
             waker.wake();
         }
@@ -305,9 +299,7 @@ impl Worker {
         answered: &mut Vec<Box<Proposal>>,
     ) -> Poll<()> {
         loop {
-            if self.release_delay.borrow().is_none() {
-                mem::swap(&mut *self.pending.borrow_mut(), batch);
-            }
+            mem::swap(&mut *self.pending.borrow_mut(), batch);
             let submitted = !batch.is_empty();
             if submitted {
                 self.pending_since_ns.set(0);

@@ -9,17 +9,18 @@ use std::time::Duration;
 
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_cluster::routing::Routes;
-use bailiwick_cluster::transaction::{self, Distance, GroupAccess, ScriptHints};
 use bailiwick_directory::directory::keys::KeyPins;
 use bailiwick_directory::directory::record::{DirectoryMember, GroupRecord};
 use bailiwick_directory::directory::{Directory, ROOT_GROUP};
 use bailiwick_frame::{Args, RequestBuf};
-use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome};
+use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome, ProposalRequest};
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::{
-    GroupView, LocalGroups, Progress, Rehearsal, lookup_logged,
+    CommandError, GroupView, LocalGroups, Progress, Rehearsal, lookup_logged,
 };
 use bailiwick_state_machine::state::State;
+use bailiwick_transaction::two_phase::{self, Start};
+use bailiwick_transaction::{Census, Distance, GroupAccess, ScriptHints};
 
 use crate::allocator::allocated_by;
 use crate::machine::{Cost, DATABASES, Machine, SEED, TIME_MS};
@@ -83,8 +84,8 @@ impl Coordinator {
         };
         let allocated = allocated_by(|| {
             let work = pin!(async {
-                let no_census = async || Ok(transaction::Census::default());
-                let conclusion = transaction::run(&groups, &mut proposal, None, no_census).await;
+                let proposals = std::slice::from_mut(&mut proposal);
+                let conclusion = two_phase::run(&groups, proposals, Start::default()).await;
                 if let Some(releases) = conclusion.releases {
                     releases.finish(&groups, drop).await;
                 }
@@ -166,8 +167,16 @@ impl GroupAccess for TwoGroups<'_> {
 
     async fn supply_script(&self, _: GroupId, _: &[u8]) {}
 
-    fn hints(&self) -> Option<&ScriptHints> {
-        Some(&self.node.hints)
+    fn hints(&self) -> &ScriptHints {
+        &self.node.hints
+    }
+
+    async fn take_census(
+        &self,
+        _: &ProposalRequest,
+        _: &Cell<bool>,
+    ) -> Result<Census, CommandError> {
+        Ok(Census::default())
     }
 
     async fn rehearse(&self, mut rehearsal: Rehearsal) -> (Rehearsal, Progress) {

@@ -24,7 +24,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the product.
-const CRATES: [&str; 22] = [
+const CRATES: [&str; 23] = [
     "frame",
     "replication/ids",
     "replication/runtime",
@@ -42,6 +42,7 @@ const CRATES: [&str; 22] = [
     "server/directory",
     "server/group",
     "server/cluster",
+    "server/transaction",
     "server/control",
     "server/settings",
     "server/services",

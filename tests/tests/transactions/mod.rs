@@ -4,6 +4,7 @@
 //! links that break in the middle.
 
 mod advice;
+mod batched_scripts;
 mod batches;
 mod blocking;
 mod bounds;

@@ -37,7 +37,8 @@ const MAX_HOPS: u32 = 3;
 /// Number of children of a pipeline that are found by following hints.
 const FEW_COMPANIONS: usize = 2;
 
-pub(crate) const SCRIPT_IN_OPEN: CommandError =
+/// The error of a script that has met a key of an open prefix.
+pub const SCRIPT_IN_OPEN: CommandError =
     CommandError::text("ERR a script cannot use the keys of an open prefix. Nothing was done");
 
 /// One request on its way from group to group.
@@ -322,7 +323,8 @@ fn hint(not_served: &NotServed) -> Option<GroupId> {
 }
 
 /// Whether the directory has a newer record of the prefix than the group that was asked.
-pub(crate) fn knows_better(routes: &Routes, not_served: &NotServed) -> bool {
+#[must_use]
+pub fn knows_better(routes: &Routes, not_served: &NotServed) -> bool {
     let NotServed::Gone { prefix, epoch, .. } = not_served else {
         return false;
     };

@@ -85,7 +85,8 @@ pub use order::member::{
 pub use order::replica::handle::{Founding, GroupConfig, GroupReplica};
 use order::replica::inbox::Event;
 pub use order::replica::inbox_quota::{Admitted, InboxQuota};
-pub use order::replica::joint::{JointRound, RoundRun};
+pub use order::replica::joint::JointRound;
+pub use order::replica::round_votes::{RoundRun, RoundVote};
 pub use regions::{NodeRegions, Outsider};
 pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, ServingPeriod, Shared, Standing};

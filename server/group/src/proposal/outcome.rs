@@ -46,7 +46,7 @@ pub struct ProposalOutcome {
     /// The groups of its keys, if it ran as a transaction across groups.
     pub involved: Vec<GroupId>,
     /// The calls that its scripts were denied, if this node ran it, each behind the index of its item.
-    /// That is 0 unless the request itemizes calls.
+    /// That is 0 unless the request itemizes calls. The part of a transaction counts its steps instead.
     pub denied: Vec<(usize, (Reason, Vec<u8>))>,
     /// If it does: the calls that the connection has to show to monitors, in order.
     pub calls: Vec<ItemCall>,

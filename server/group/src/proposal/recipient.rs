@@ -34,12 +34,10 @@ pub struct Recipients(Vec<Arc<dyn Recipient>>);
 impl Recipients {
     /// `None` if no proposal has a recipient.
     #[must_use]
-    pub fn of(proposals: &[Box<Proposal>]) -> Option<Arc<dyn Recipient>> {
-        let all = Vec::from_iter(
-            proposals
-                .iter()
-                .filter_map(|it| it.request.recipient.clone()),
-        );
+    pub fn of<'a>(
+        requests: impl Iterator<Item = &'a ProposalRequest>,
+    ) -> Option<Arc<dyn Recipient>> {
+        let all = Vec::from_iter(requests.filter_map(|it| it.recipient.clone()));
         (!all.is_empty()).then(|| Arc::new(Self(all)) as _)
     }
 }

@@ -1,7 +1,6 @@
 //! Counts a transaction across groups, and records its span.
 
 use bailiwick_cluster::routing::retry_policy::keys_of;
-use bailiwick_cluster::transaction::{Effort, named_keys};
 use bailiwick_control::handoff::survey_crossing;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Item, Proposal};
@@ -9,6 +8,7 @@ use bailiwick_group::trace::Span;
 use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::Keys;
+use bailiwick_transaction::{Effort, Report, named_keys};
 
 use crate::node::transaction_stats::PrefixPair;
 use crate::worker::Worker;
@@ -17,15 +17,18 @@ use crate::worker::Worker;
 const MAX_PREFIXES: usize = 16;
 const MAX_PREFIXES_OF_GROUP: usize = 4;
 
-/// Records a transaction that has ended. `found` are the keys that it has used without naming them.
-pub(crate) fn note_transaction<'k>(
+/// Records the answered items of a proposal that has run across groups.
+pub(crate) fn note_across(
     worker: &Worker,
-    (proposal, found): (&'k Proposal, impl Iterator<Item = &'k [u8]>),
-    effort: Effort,
+    proposal: &Proposal,
+    report: &Report,
     span: Option<Box<Span>>,
 ) {
-    let mut keys = named_keys(&proposal.request);
-    keys.extend(found);
+    if proposal.request.items.len() > 1 {
+        return note_batched(worker, proposal);
+    }
+    let (mut keys, effort) = (named_keys(&proposal.request), report.effort);
+    keys.extend(report.found.iter().map(|key| &**key));
     if worker.node.core.surveys.counts_crossings() {
         survey_crossing(&worker.node.core, keys.iter().copied());
     }
@@ -37,13 +40,13 @@ pub(crate) fn note_transaction<'k>(
 }
 
 /// Records those items of a batched proposal that have keys of several groups.
-pub(crate) fn note_batched(worker: &Worker, proposal: &Proposal) {
+fn note_batched(worker: &Worker, proposal: &Proposal) {
     let effort = Effort {
         has_failed: proposal.outcome.is_uncertain,
         ..Effort::default()
     };
     let is_surveyed = worker.node.core.surveys.counts_crossings();
-    for item in &proposal.request.items {
+    for item in &proposal.request.items[..proposal.outcome.answered] {
         if matches!(item, Item::Command { command, .. } if command.keys == Keys::FIRST) {
             continue;
         }

@@ -5,7 +5,7 @@
 
 use bailiwick_frame::Args;
 use bailiwick_group::attention::Condition;
-use bailiwick_group::proposal::{Item, Proposal, ProposalRequest};
+use bailiwick_group::proposal::{Item, ItemCall, Proposal, ProposalRequest};
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{CommandRef, Flag, Handler, NodeCommand, lookup};
 use bailiwick_state_machine::state::as_sent;
@@ -14,7 +14,7 @@ use super::Observers;
 use crate::clients::ClientFlag;
 use crate::connection::caller::Caller;
 use crate::connection::transaction::is_exec;
-use crate::node::redact;
+use crate::node::{Node, redact};
 
 /// Whether there are monitors.
 #[inline]
@@ -60,16 +60,13 @@ impl Observers {
     #[cold]
     pub(crate) fn show_answered(&mut self, caller: &Caller, proposal: &mut Proposal) {
         let (node, request) = (&caller.node, &proposal.request);
-        let limits = node.settings.load().client_output_buffer_limit;
         let mut calls = std::mem::take(&mut proposal.outcome.calls)
             .into_iter()
             .peekable();
         for (at, item) in request.items.iter().enumerate() {
             self.show_until(caller, request, item.requests().end);
             while let Some(call) = calls.next_if(|it| it.item == at) {
-                let words = call.words.iter().map(|word| &**word);
-                node.monitors
-                    .push_queue(clock::now_us(), call.database, ("lua", words), &limits);
+                show_call(node, &call);
             }
         }
     }
@@ -83,6 +80,14 @@ impl Observers {
         }
         self.shown_until = self.shown_until.max(end);
     }
+}
+
+/// Shows a command that a script has called.
+pub(crate) fn show_call(node: &Node, call: &ItemCall) {
+    let limits = node.settings.load().client_output_buffer_limit;
+    let words = call.words.iter().map(|word| &**word);
+    node.monitors
+        .push_queue(clock::now_us(), call.database, ("lua", words), &limits);
 }
 
 /// Shows a request to monitors.

@@ -7,20 +7,17 @@
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::Route;
-use bailiwick_cluster::transaction::BatchFit;
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest, Target};
 use bailiwick_state_machine::commands::{
     CommandRef, Flag, Handler, Keys, ScriptCall, is_staged_key, lookup,
 };
+use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, fit};
 
 use super::{Gatherer, is_multi};
 use crate::clients::ClientFlag;
-use crate::connection::measure::monitors::is_monitored;
-use crate::connection::routing::lane;
-use crate::connection::scripts;
-use crate::node::lanes::MAX_BATCH_STEPS;
+use crate::connection::routing::node_groups::NodeGroups;
 
 /// Least number of requests that are looked at.
 const MIN_LOOK_AHEAD: usize = 8;
@@ -62,6 +59,9 @@ impl Gatherer<'_> {
             request.target = ROOT_GROUP.into();
         }
         request.note_scripts();
+        if request.runs_script {
+            request.reader = self.caller.session.caching_client();
+        }
         Some(behind)
     }
 
@@ -85,7 +85,6 @@ impl Gatherer<'_> {
             && !session.redirects()
             && session.tracking.as_ref().is_none_or(|it| !it.caching)
             && !session.skips_reply()
-            && !self.scripting.has_rights_to_add
     }
 
     /// Whether the gathered items begin with a child that their local group lacks. On its usual way, it
@@ -143,11 +142,7 @@ impl Gatherer<'_> {
         let mut suits = |command: CommandRef, args: Args<'_>| {
             if command.runs_script() {
                 *has_eval |= command.script_call() == Some(ScriptCall::Text);
-                // A batch does not say which item has made or was denied a call.
-                if self.caller.session.listener() > 0
-                    || is_monitored(self.caller)
-                    || scripts::needs_rights(self.caller, command)
-                    || *has_eval && command.script_name(args).is_some()
+                if *has_eval && command.script_name(args).is_some()
                     || route != Route::Several && self.routing.resumption.slow_script_proposals > 0
                 {
                     return false;
@@ -192,9 +187,9 @@ impl Gatherer<'_> {
                 return None;
             }
             request.items.truncate(count);
-            match lane::fit(&self.caller.worker, request) {
-                Some(fit) if fit.items == count => return Some(fit),
-                fit => fitting = fit.map_or(0, |it| it.items),
+            match fit(&NodeGroups::new(&self.caller.worker, request), request) {
+                fit if fit.items == count => return Some(fit),
+                fit => fitting = fit.items,
             }
             let start_of = |item: usize| request.items[item].requests().start;
             resumption.look_ahead =

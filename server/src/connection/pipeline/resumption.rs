@@ -4,11 +4,8 @@
 //! is kept here bounds the work and the time if that happens over and over.
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_cluster::transaction::BatchFit;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
-
-use crate::node::lanes::MAX_BATCH_STEPS;
-use crate::node::payoff::Payoff;
+use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, Payoff};
 
 /// Number of proposals whose reads are logged after one has met a lock.
 const WARY_PROPOSALS: u16 = 256;

@@ -5,6 +5,10 @@
 //!
 //! *Invariant: all values were the committed ones when the last revision was noted.* Each key is the
 //! same, and not locked, in a state of its group from before that moment and in one from after it.
+//! Catching up alone would not do: one replica could show a later write while another lacks an earlier one.
+//!
+//! `_PEEK` is used instead if a key is locked, elsewhere or has just expired, if a group has values on
+//! disk, or if catching up would leave the region or takes over 250 ms.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

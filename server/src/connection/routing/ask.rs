@@ -8,6 +8,7 @@ use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, Target};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, lookup_logged};
+use bailiwick_transaction::Terms;
 
 use super::{across, reroute, route_now};
 use crate::worker::{Ticket, Worker};
@@ -74,7 +75,7 @@ pub(crate) async fn ask_for(worker: &Rc<Worker>, (ticket, mut asking): Asking) -
         Route::Keyless => ROOT_GROUP.into(),
         Route::To(target) => target,
         Route::Several if across::applies(worker, &asking.request) => {
-            Box::pin(across::run(worker, &mut asking, None, true)).await;
+            Box::pin(across::run(worker, &mut asking, Terms::default())).await;
             return asking;
         }
         Route::Several => {

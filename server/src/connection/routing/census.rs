@@ -6,72 +6,36 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Instant;
 
-use bailiwick_cluster::transaction::{
-    self, Census, Conclusion, Distance, GroupAccess, HAS_OPEN_KEYS,
-};
 use bailiwick_frame::RequestBuf;
-use bailiwick_group::proposal::{Item, Proposal};
+use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut};
+use bailiwick_transaction::{Census, HAS_OPEN_KEYS};
 
 use super::fan_out::FanOutRequest;
 use super::listing::{LONGEST_PAUSE, flush_words};
-use crate::worker::Worker;
-
-/// Calls [`transaction::run`] with a way to take a census, which any script may turn out to need.
-pub(super) async fn run<G: GroupAccess>(
-    worker: &Rc<Worker>,
-    groups: &G,
-    proposal: &mut Proposal,
-    met: Option<Vec<u8>>,
-) -> Conclusion<G::Sent> {
-    let asking = FanOutRequest::for_census(worker, &proposal.request);
-    let flush = match proposal.request.items[0] {
-        Item::Command { command, .. } if command.fan_out == FanOut::Flush => Some(command),
-        _ => None,
-    };
-    let (has_census, has_flushed) = (Cell::new(false), Cell::new(false));
-    let stage = match proposal.request.items[0] {
-        Item::Command {
-            command, request, ..
-        } if command.fan_out == FanOut::Stage => Some((
-            command,
-            RequestBuf::of(proposal.request.args(request).iter()),
-        )),
-        _ => None,
-    };
-    let take_census = async || {
-        has_census.set(true);
-        match &stage {
-            Some((command, words)) => Box::pin(asking.stage_census(*command, words.get(0))).await,
-            None => Box::pin(asking.census(flush, &has_flushed)).await,
-        }
-    };
-    let mut conclusion = transaction::run(groups, proposal, met, take_census).await;
-    if !has_census.get() {
-        return conclusion;
-    }
-    if has_flushed.get()
-        && let Some((_, error)) = proposal.outcome.failures.pop()
-    {
-        proposal.outcome.replies.clear();
-        proposal.outcome.answered = 0;
-        let text = format!("{error}. But open prefixes may have been flushed");
-        proposal.fail(&CommandError::composed(text));
-    }
-    // INFO and client tracking do not wait for locks. Within a region it costs little that they see
-    // the change before the client has its reply.
-    let mut involved = proposal.outcome.involved.iter();
-    let is_near = involved.all(|it| groups.distance(*it) != Distance::Far);
-    if let Some(releases) = conclusion.releases.take_if(|_| is_near) {
-        releases.finish(groups, drop).await;
-    }
-    conclusion
-}
 
 impl FanOutRequest {
+    /// Takes the census for the only item of a proposal.
+    pub(super) async fn census_for(
+        &self,
+        asked: &ProposalRequest,
+        has_flushed: &Cell<bool>,
+    ) -> Result<Census, CommandError> {
+        match asked.items[0] {
+            Item::Command {
+                command, request, ..
+            } if command.fan_out == FanOut::Stage => {
+                self.stage_census(command, asked.args(request)).await
+            }
+            Item::Command { command, .. } if command.fan_out == FanOut::Flush => {
+                self.census(Some(command), has_flushed).await
+            }
+            _ => self.census(None, has_flushed).await,
+        }
+    }
+
     /// Takes a census. Open prefixes have no locks: a `flush` is done in them now, and any other
     /// request has to avoid them. A prefix that is closed afterwards changes the share of its home group.
     async fn census(

@@ -1,6 +1,6 @@
 //! Requests that concern several groups: divided among them, or sent to each.
 //!
-//! [`fan_out`] decides what each group gets and how the answers combine; this module asks the
+//! [`split`] decides what each group gets and how the answers combine; this module asks the
 //! groups, all at the same time. Keys that are not served are rerouted one by one. Listings of the
 //! keys of all groups are in [`listing`](super::listing).
 
@@ -10,13 +10,14 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
+use bailiwick_cluster::routing::fan_out;
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::{Feature, GroupId};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome};
+use bailiwick_transaction::split::{self, Part, PartReply};
 
 use super::across::runs_across;
 use super::ask::Asking;
@@ -271,12 +272,12 @@ impl FanOutRequest {
 impl FanOutRequest {
     async fn split(&self, command: CommandRef, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
         let target_of = |at| target_of_key(&self.worker.node, args.arg(at));
-        let parts = fan_out::divide(command.keys.indexes(args), target_of);
+        let parts = split::divide(command.keys.indexes(args), target_of);
         let asked = parts
             .into_iter()
             .map(|part| self.ask_part(command, args, part));
         let pieces: Vec<PartReply> = all(asked).await.into_iter().flatten().collect();
-        fan_out::merge(
+        split::merge(
             command.fan_out,
             command.keys.indexes(args).count(),
             &pieces,
@@ -327,12 +328,7 @@ impl FanOutRequest {
     }
 
     fn part(&self, command: CommandRef, args: Args<'_>, part: &Part) -> Asking {
-        let keys = part.keys.iter().map(|key| args.arg(*key));
-        let words = RequestBuf::of(
-            std::iter::once(args.arg(0))
-                .chain(keys)
-                .chain(command.keys.trailing(args).iter()),
-        );
+        let words = RequestBuf::of(split::words_for(&command, args, part.keys.iter().copied()));
         self.proposal(part.target, command, &words, self.protocol)
     }
 }

@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bailiwick_authority::transactions::Priority;
-use bailiwick_cluster::transaction::{GroupAccess, named_keys, reservation, withdrawal};
 use bailiwick_group::proposal::{ProposalRequest, Target};
 use bailiwick_replication::GroupId;
+use bailiwick_transaction::{GroupAccess, named_keys, reservation, withdrawal};
 
 use super::node_groups::NodeGroups;
-use crate::worker::{ReleaseDelay, Worker};
+use crate::worker::Worker;
 
 /// The keys are reserved at the second try, and then at every so many. Most locks are over by the
 /// second, and a reservation is an entry in the log.
@@ -35,7 +35,6 @@ pub(super) struct LockWait {
 impl LockWait {
     pub(super) fn new(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
         worker.stats.transactions.add_lock_wait();
-        ReleaseDelay::note_contention(worker);
         let groups = NodeGroups::new(worker, request);
         Self {
             priority: groups.priority(),

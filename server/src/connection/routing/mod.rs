@@ -7,27 +7,26 @@ pub(super) mod batches;
 mod census;
 mod child_listing;
 mod companions;
+mod deferral;
 pub(super) mod fan_out;
 pub(super) mod join;
-mod joint;
-pub(super) mod lane;
-mod lane_linger;
 mod listing;
 mod lock_wait;
-mod node_groups;
+mod node_access;
+pub(super) mod node_groups;
 mod open_listing;
 mod redirect;
 mod rehearsals;
 pub(super) mod reroute;
 pub(super) mod resolve;
 mod share;
+mod silent_groups;
 mod staging;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bailiwick_cluster::routing::{Route, Routes};
-use bailiwick_cluster::transaction::BatchFit;
 use bailiwick_frame::{Args, ErrorCode};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
@@ -35,13 +34,14 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{
     Command, CommandError, CommandRef, FanOut, Handler, Timeout, timeout_of,
 };
+use bailiwick_transaction::BatchFit;
 
 use super::caller::Caller;
 use super::pipeline::is_multi;
 use super::pipeline::resumption::Resumption;
 use super::pushes::track::CacheChecks;
 use super::reads::near::{accepts_copy, note_position, offer_to_copies};
-use super::scripts::{self, may_ask};
+use super::scripts::may_ask;
 use crate::node::Node;
 use across::{runs_across, will_scatter};
 
@@ -56,7 +56,7 @@ pub(super) enum Course {
     Multi,
     /// It concerns the connection or the node.
     Node,
-    /// It runs a script that may ask this node for something, or needs its user's rights in several groups.
+    /// It runs a script that may ask this node for something.
     LoneScript,
     /// It concerns several groups.
     FanOut,
@@ -109,21 +109,17 @@ impl Routing {
             Some(Route::To(open @ Target::Open(_))) => return Ok(Course::Keyed(open)),
             Some(Route::To(Target::Group(group))) => group,
             Some(Route::Several)
-                if scripts::needs_rights(caller, command)
-                    || may_ask(&caller.worker, ROOT_GROUP, &command, args)
-                        && runs_across(caller, command, args) =>
+                if may_ask(&caller.worker, ROOT_GROUP, &command, args)
+                    && runs_across(caller, command, args) =>
             {
                 return Ok(Course::LoneScript);
             }
             Some(Route::Keyless | Route::Several) => return Ok(Course::FanOut),
         };
         if command.runs_script() {
-            let scatters = routes.is_some() && will_scatter(caller, command, args);
-            if may_ask(&caller.worker, group, &command, args)
-                || scatters && scripts::needs_rights(caller, command)
-            {
+            if may_ask(&caller.worker, group, &command, args) {
                 return Ok(Course::LoneScript);
-            } else if scatters {
+            } else if routes.is_some() && will_scatter(caller, command, args) {
                 return Ok(Course::FanOut);
             }
         }

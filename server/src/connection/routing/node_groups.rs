@@ -1,7 +1,6 @@
 //! [`NodeGroups`]: the groups, as this thread reaches them for a transaction across groups.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::ready;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -13,74 +12,58 @@ use std::time::{Duration, Instant};
 use bailiwick_authority::policy::Policies;
 use bailiwick_authority::transactions::{Priority, TransactionId};
 use bailiwick_cluster::routing::Routes;
-use bailiwick_cluster::transaction::{Distance, GroupAccess, Release, Releases, ScriptHints};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_group::client_memory::{MemoryAccount, Reservation};
-use bailiwick_group::proposal::{Proposal, ProposalOutcome, ProposalRequest, Recipient};
+use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest, Recipient};
 use bailiwick_replication::{CausalClock, Feature, GroupId, Level};
-use bailiwick_runtime::rare;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::{
-    ANONYMOUS_READER, GroupView, Handler, LocalGroups, Outcome, PartCommand, Progress, Rehearsal,
-    lookup_logged,
+    ANONYMOUS_READER, CommandError, GroupView, Handler, LocalGroups, Outcome, PartCommand,
+    Progress, Rehearsal, lookup_logged,
 };
-use tokio::sync::{oneshot, watch};
+use bailiwick_transaction::{
+    Census, Distance, GroupAccess, NodeAccess, Optimization, Release, ScriptHints, Turn,
+};
 
 use super::ask::prepared;
+use super::fan_out::FanOutRequest;
 use super::reroute::deadline;
-use super::{lane, rehearsals};
-use crate::clients::Client;
+use super::{rehearsals, silent_groups};
 use crate::connection::reads::Reads;
 use crate::connection::scripts::{confirm_libraries, supply_script};
-use crate::node::KeyTurn;
-use crate::node::lanes::ReleaseWatch;
+use crate::node::OPTIMIZATIONS;
 use crate::node::shared_turns::SharedTurn;
-use crate::worker::{ReleaseDelay, Worker};
+use crate::worker::Worker;
 
 /// Numbers the attempts of this process, from 1 on.
 static ATTEMPTS: AtomicU64 = AtomicU64::new(1);
-/// Maximum time for which a command waits for another one with which it can share a log entry.
-const LONGEST_DEFERRAL: Duration = Duration::from_millis(20);
 
-thread_local! {
-    /// The commands that wait so. A group is listed as long as its timer runs.
-    static DEFERRED: RefCell<BTreeMap<GroupId, Vec<DeferredCommand>>> = RefCell::default();
-}
+pub(super) type SentCommand = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
 
-struct DeferredCommand {
-    words: RequestBuf,
-    due: Instant,
-    /// Gets the request when it is under way.
-    sent: Option<oneshot::Sender<SentCommand>>,
-}
-
-type SentCommand = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
-
-pub(super) struct NodeGroups {
-    worker: Rc<Worker>,
+pub(crate) struct NodeGroups {
+    pub(super) worker: Rc<Worker>,
     protocol: Protocol,
-    author: u64,
-    client: u64,
+    pub(super) author: u64,
+    pub(super) client: u64,
     recipient: Option<Arc<dyn Recipient>>,
     /// True if the client caches what its scripts read.
     is_tracked: bool,
-    /// See [`GroupAccess::batches_reads`].
-    pub(super) batches_reads: bool,
+    /// True if monitors have to see the calls of each script behind that script.
+    itemizes_calls: bool,
     deadline: Cell<Instant>,
     /// Time beyond the deadline; see [`GroupAccess::set_extra_time`].
     extra_time: Cell<Duration>,
-    turn: RefCell<Option<KeyTurn>>,
-    /// Keeps the lane of a lone transaction waiting, but not for a lock.
-    pub(super) lane_turn: RefCell<Option<oneshot::Sender<()>>>,
-    shared_turn: RefCell<Option<SharedTurn>>,
+    pub(super) turn: Turn,
+    pub(super) shared_turn: RefCell<Option<SharedTurn>>,
     /// See [`GroupAccess::inherits_releases`].
-    inherits_releases: bool,
-    memory: Arc<MemoryAccount>,
+    pub(super) inherits_releases: bool,
+    /// Counts the replies of groups, from the first one on.
+    memory: OnceCell<Arc<MemoryAccount>>,
 }
 
 impl NodeGroups {
     /// For the client of this request.
-    pub(super) fn new(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
+    pub(crate) fn new(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
         Self {
             worker: worker.clone(),
             protocol: request.protocol,
@@ -88,141 +71,18 @@ impl NodeGroups {
             client: request.client,
             recipient: request.recipient.clone(),
             is_tracked: request.reader > 0,
-            batches_reads: false,
+            itemizes_calls: request.itemizes_calls,
             deadline: Cell::new(deadline(worker)),
             extra_time: Cell::default(),
-            turn: RefCell::new(None),
-            lane_turn: RefCell::new(None),
+            turn: Turn::default(),
             shared_turn: RefCell::new(None),
             inherits_releases: false,
-            memory: worker.node.clients.memory.account(),
-        }
-    }
-
-    /// Sends the releases of the turn before, and holds this one until its own are due.
-    pub(super) fn begin_shared_turn(&mut self, mut turn: SharedTurn) {
-        self.inherits_releases = !turn.inherited.is_empty();
-        for release in turn.inherited.drain(..) {
-            drop(self.send_for_others(release.group, &release.command()));
-        }
-        self.shared_turn.replace(Some(turn));
-    }
-
-    /// Finishes a commit in the background; WAIT of these clients waits for that.
-    pub(super) fn release(
-        self,
-        releases: Releases<<Self as GroupAccess>::Sent>,
-        clients: Vec<Arc<Client>>,
-    ) -> ReleaseWatch {
-        for client in &clients {
-            client.unreleased.fetch_add(1, Ordering::Relaxed);
-        }
-        let delay = self.worker.delay_shutdown();
-        let (sender, pending) = watch::channel(Vec::from_iter(releases.participants()));
-        let released = ReleaseWatch {
-            pending,
-            move_sources: releases.move_sources.clone(),
-        };
-        tokio::task::spawn_local(async move {
-            let note_applied = |group| sender.send_modify(|it| it.retain(|it| *it != group));
-            releases.finish(&self, note_applied).await;
-            for client in clients {
-                client.unreleased.fetch_sub(1, Ordering::Relaxed);
-            }
-            drop(delay);
-        });
-        released
-    }
-
-    /// Lets the releases of a commit wait a moment for the client's next transaction, if that saves entries.
-    pub(super) fn delay_releases(&self, proposal: &Proposal) {
-        // On a lone node, other requests would rather share a joint commit, which a lock cancels.
-        let has_peers = self.worker.node.core.host().is_some_and(|it| !it.is_lone());
-        let is_near = |group: &GroupId| self.distance(*group) != Distance::Far;
-        if has_peers && proposal.outcome.involved.iter().all(is_near) {
-            ReleaseDelay::await_client(&self.worker);
+            memory: OnceCell::new(),
         }
     }
 
     fn last_moment(&self) -> Instant {
         self.deadline.get() + self.extra_time.get()
-    }
-
-    fn note_delay(&self) {
-        ReleaseDelay::note_contention(&self.worker);
-        self.turn.borrow().iter().for_each(KeyTurn::note_stuck);
-        self.lane_turn.take();
-    }
-
-    /// Sends a command of another transaction, whose changes must not count as those of this client.
-    fn send_for_others(&self, group: GroupId, words: &RequestBuf) -> SentCommand {
-        match self.author {
-            0 => self.send(group, words),
-            _ => Self::new(&self.worker, &ProposalRequest::default()).send(group, words),
-        }
-    }
-
-    fn send_deferred(&self, group: GroupId) {
-        let deferred = DEFERRED.with_borrow_mut(|it| it.get_mut(&group).map(std::mem::take));
-        for command in deferred.unwrap_or_default() {
-            let sent = self.send_for_others(group, &command.words);
-            drop(command.sent.map(|it| it.send(sent)));
-        }
-    }
-
-    /// Lets a command wait for this thread's next write to its group.
-    fn defer(&self, group: GroupId, words: RequestBuf, sent: Option<oneshot::Sender<SentCommand>>) {
-        if !DEFERRED.with_borrow(|it| it.contains_key(&group)) {
-            let groups = Self::new(&self.worker, &ProposalRequest::default());
-            let delay = self.worker.delay_shutdown();
-            tokio::task::spawn_local(async move {
-                let next_due = || DEFERRED.with_borrow(|it| Some(it.get(&group)?.first()?.due));
-                while let Some(due) = next_due().filter(|it| *it > Instant::now()) {
-                    tokio::time::sleep_until(due.into()).await;
-                }
-                groups.send_deferred(group);
-                DEFERRED.with_borrow_mut(|it| it.remove(&group));
-                drop(delay);
-            });
-        }
-        let command = DeferredCommand {
-            words,
-            due: Instant::now() + LONGEST_DEFERRAL,
-            sent,
-        };
-        DEFERRED.with_borrow_mut(|it| it.entry(group).or_default().push(command));
-    }
-
-    /// Leaves releases to the next turn. Their copies from here wait for other writes, unless no turn follows.
-    fn pass_on(&self, mut turn: SharedTurn, releases: Vec<Release>) -> Vec<SentCommand> {
-        let deferred = releases.iter().map(|release| -> SentCommand {
-            let (sender, sent) = oneshot::channel();
-            self.defer(release.group, release.command(), Some(sender));
-            Box::pin(async move {
-                match sent.await {
-                    Ok(sent) => sent.await,
-                    Err(_) => ProposalOutcome::default(),
-                }
-            })
-        });
-        let (deferred, participants) = (
-            deferred.collect(),
-            Vec::from_iter(releases.iter().map(|it| it.group)),
-        );
-        rare::mark("releases-passed-on");
-        turn.end(releases);
-        let groups = Self::new(&self.worker, &ProposalRequest::default());
-        tokio::task::spawn_local(async move {
-            if tokio::time::timeout(LONGEST_DEFERRAL, turn.unclaimed())
-                .await
-                .is_ok()
-            {
-                participants
-                    .into_iter()
-                    .for_each(|it| groups.send_deferred(it));
-            }
-        });
-        deferred
     }
 
     /// The priority of a request that arrives now.
@@ -254,8 +114,11 @@ impl NodeGroups {
         if !matches!(command.handler, Handler::Read(_)) || !group_replicas.contains_key(&group) {
             return None;
         }
+        let memory = self
+            .memory
+            .get_or_init(|| self.worker.node.clients.memory.account());
         let mut outcome = ProposalOutcome {
-            room: Reservation::new(self.memory.clone()),
+            room: Reservation::new(memory.clone()),
             ..ProposalOutcome::default()
         };
         let mut reads = Reads::new(&self.worker, &group_replicas, None);
@@ -286,6 +149,7 @@ impl GroupAccess for NodeGroups {
             // The decider must not register the keys: other groups announce the changes of borrowed ones.
             proposal.request.reader = ANONYMOUS_READER;
         }
+        proposal.request.itemizes_calls = self.itemizes_calls && proposal.request.runs_script;
         // Only the decision takes anything, and locks have to be released in any case.
         let decisions = [PartCommand::Decide, PartCommand::DecideRemoval].map(PartCommand::name);
         if decisions.contains(&words.get(0).arg(0)) {
@@ -299,9 +163,11 @@ impl GroupAccess for NodeGroups {
         // The first poll submits it.
         match sent.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(outcome) => Box::pin(ready(outcome)),
-            Poll::Pending if self.lane_turn.borrow().is_some() => {
-                Box::pin(lane::await_answer(self.worker.clone(), group, sent))
-            }
+            Poll::Pending if self.turn.holds_lane() => Box::pin(silent_groups::await_answer(
+                self.worker.clone(),
+                group,
+                sent,
+            )),
             Poll::Pending => sent,
         }
     }
@@ -346,9 +212,22 @@ impl GroupAccess for NodeGroups {
         (!policies.is_empty()).then(|| policies.clone())
     }
 
-    fn hints(&self) -> Option<&ScriptHints> {
-        let node = &self.worker.node;
-        (node.core.has(Feature::TRANSACTION_CALLS)).then_some(&node.script_hints)
+    fn hints(&self) -> &ScriptHints {
+        &self.worker.node.script_hints
+    }
+
+    fn uses(&self, optimization: Optimization) -> bool {
+        OPTIMIZATIONS.get().is_none_or(|it| it.has(optimization))
+    }
+
+    async fn take_census(
+        &self,
+        request: &ProposalRequest,
+        has_flushed: &Cell<bool>,
+    ) -> Result<Census, CommandError> {
+        let mut asking = FanOutRequest::for_census(&self.worker, request);
+        asking.deadline = self.deadline.get();
+        asking.census_for(request, has_flushed).await
     }
 
     async fn rehearse(&self, mut rehearsal: Rehearsal) -> (Rehearsal, Progress) {
@@ -357,7 +236,7 @@ impl GroupAccess for NodeGroups {
         match progress {
             Progress::Done(_) => {}
             Progress::Slow if rehearsal.may_be_slow() => {
-                self.lane_turn.take();
+                self.turn.leave_lane();
                 return rehearsals::run_slow((node, self), rehearsal, self.last_moment()).await;
             }
             // With local groups, nothing else lets other clients in before the next run.
@@ -371,7 +250,7 @@ impl GroupAccess for NodeGroups {
     }
 
     async fn await_lock_change(&self, group: GroupId, limit: Duration) {
-        self.note_delay();
+        self.turn.note_delay();
         match self.worker.node.core.group_replicas.get(group) {
             Some(replica) => drop(tokio::time::timeout(limit, replica.locks_changed()).await),
             None => tokio::time::sleep(limit).await,
@@ -408,16 +287,11 @@ impl GroupAccess for NodeGroups {
 
     fn seems_lost(&self, group: GroupId) -> bool {
         let node = &self.worker.node;
-        node.core.seems_lost(group) || node.lanes.silent.read().contains(&group)
-    }
-
-    fn batches_reads(&self) -> bool {
-        self.batches_reads
+        node.core.seems_lost(group) || node.silent_groups.read().contains(&group)
     }
 
     fn feeds_jointly(&self) -> bool {
-        let core = &self.worker.node.core;
-        core.host().is_some_and(|it| it.is_lone()) && core.has(Feature::ITEMIZED_CALLS)
+        self.is_lone() && self.worker.node.core.has(Feature::ITEMIZED_CALLS)
     }
 
     fn has_unreleased(&self) -> bool {
@@ -435,20 +309,14 @@ impl GroupAccess for NodeGroups {
     }
 
     async fn line_up(&self, keys: &[&[u8]]) -> Priority {
-        let mut turn = self.worker.node.key_turns.line_up(keys);
         let priority = self.priority();
-        if turn.is_stuck() {
-            self.lane_turn.take();
-        }
-        turn.wait().await;
-        self.turn.replace(Some(turn));
+        self.turn.line_up(self, keys).await;
         self.deadline.set(deadline(&self.worker));
         priority
     }
 
     fn end_turn(&self) {
-        self.turn.take();
-        self.lane_turn.take();
+        self.turn.end();
     }
 
     fn set_extra_time(&self, extra_time: Duration) {
@@ -461,7 +329,7 @@ impl GroupAccess for NodeGroups {
     }
 
     async fn pause(&self, pause: Duration) {
-        self.note_delay();
+        self.turn.note_delay();
         tokio::time::sleep(pause).await;
     }
 

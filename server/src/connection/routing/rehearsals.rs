@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::transaction::GroupAccess;
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{GroupView, LocalGroups, Progress, Rehearsal};
+use bailiwick_transaction::GroupAccess;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 

@@ -25,6 +25,7 @@ use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_frame::{Encoder, RequestBuf};
 use bailiwick_group::proposal::{Item, Proposal, Unserved, WITHDRAWN};
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_transaction::Terms;
 
 use super::ask::{Asking, ask_group};
 use super::companions::companions;
@@ -290,7 +291,12 @@ async fn pursue(
                     NotServed::Scattered { key } => Some(key),
                     _ => None,
                 };
-                Box::pin(across::run(worker, &mut proposal, met, false)).await;
+                let terms = Terms {
+                    met,
+                    stays_alone: true,
+                    fit: None,
+                };
+                Box::pin(across::run(worker, &mut proposal, terms)).await;
                 return Ok(proposal);
             }
             Next::FanOut => return Err(proposal),

@@ -4,12 +4,12 @@
 //! Only the groups with keys of the request's prefix are asked. Open prefixes take no part.
 
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
-use bailiwick_cluster::transaction::Census;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FINISH_UPGRADE, Outcome, StageRequest,
 };
+use bailiwick_transaction::Census;
 
 use super::fan_out::FanOutRequest;
 use bailiwick_state_machine::commands::is_stage_id;

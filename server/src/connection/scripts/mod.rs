@@ -25,7 +25,7 @@ mod transaction;
 pub(super) use comparison::confirm_libraries;
 pub(super) use functions::confirm_rerouted;
 pub(super) use questions::{listeners_of, may_ask, run_alone};
-pub(super) use rights::{add_step, conclude, needs_rights};
+pub(super) use rights::{add_step, conclude, needs_rights, with_rights};
 pub(super) use transaction::{prepare_transactions, share_changes};
 
 use std::cell::{Cell, RefCell};
@@ -86,8 +86,6 @@ thread_local! {
 pub(super) struct Scripting {
     /// The groups in which functions or scripts may be called until the pass ends.
     confirmed: BTreeSet<(GroupId, Callee)>,
-    /// True if one of the gathered commands has to go with the rights of its user.
-    pub(super) has_rights_to_add: bool,
 }
 
 impl Scripting {
@@ -97,17 +95,16 @@ impl Scripting {
             self.confirmed.clear();
         }
     }
+}
 
-    /// Gives the scripts of a proposal what only this node knows.
-    pub(super) fn prepare(&mut self, caller: &Caller, proposal: &mut Proposal) {
-        proposal.request.client = caller.client.id;
-        proposal.request.given =
-            questions::listeners_for(caller, proposal).map(|told| (told, false));
-        defer_own_messages(caller);
-        proposal.request.itemizes_calls = !caller.session.login.user.is_free();
-        if std::mem::take(&mut self.has_rights_to_add) {
-            rights::substitute(caller, proposal);
-        }
+/// Gives the scripts of a proposal what only this node knows.
+pub(super) fn prepare(caller: &Caller, proposal: &mut Proposal, is_across: bool) {
+    proposal.request.client = caller.client.id;
+    proposal.request.given = questions::listeners_for(caller, proposal).map(|told| (told, false));
+    defer_own_messages(caller);
+    proposal.request.itemizes_calls = !caller.session.login.user.is_free();
+    rights::substitute(caller, proposal, is_across);
+    if !is_across {
         rights::mark_reading_steps(caller, &mut proposal.request);
     }
 }

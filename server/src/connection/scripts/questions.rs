@@ -21,7 +21,7 @@ use bailiwick_state_machine::commands::{
     ScriptCall, find, is_question, lookup, text_may_ask,
 };
 
-use super::rights::{add_rights, needs_rights};
+use super::rights::with_rights;
 use crate::commands::{Flow, Pending};
 use crate::connection::caller::Caller;
 use crate::connection::measure::hot_keys::count_keys;
@@ -113,14 +113,7 @@ pub(crate) async fn run_alone(
     args: Args<'_>,
 ) -> Vec<u8> {
     let (worker, session, mut wrapped) = (&caller.worker, &caller.session, RequestBuf::default());
-    if needs_rights(caller, command) {
-        add_rights(caller, args, &mut wrapped);
-    }
-    let sent = if wrapped.is_empty() {
-        args
-    } else {
-        wrapped.get(0)
-    };
+    let sent = with_rights(caller, (command, args), &mut wrapped);
     defer_own_messages(caller);
     let (mut answers, began) = (None, Instant::now());
     let mut answered = loop {

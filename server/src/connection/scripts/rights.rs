@@ -34,14 +34,17 @@ pub(crate) fn needs_rights(caller: &Caller, command: CommandRef) -> bool {
         && (!caller.session.login.user.is_free() || lacks_commands())
 }
 
-/// Appends a request to a buffer with the rights of its user, less the commands that this node has
-/// renamed. Returns the command and the index that it has there.
-pub(super) fn add_rights(
+/// Returns a request as its groups are to get it: with the rights of its user, if it needs them.
+pub(crate) fn with_rights<'a>(
     caller: &Caller,
-    args: Args<'_>,
-    to: &mut RequestBuf,
-) -> (CommandRef, usize) {
-    wrap(caller, b"_AS", args, to)
+    (command, args): (CommandRef, Args<'a>),
+    buffer: &'a mut RequestBuf,
+) -> Args<'a> {
+    if !needs_rights(caller, command) {
+        return args;
+    }
+    let (_, at) = wrap(caller, b"_AS", args, buffer);
+    buffer.get(at)
 }
 
 /// Appends a step of a transaction, with the rights of its user if it needs them.
@@ -52,11 +55,13 @@ pub(crate) fn add_step(
     to: &mut RequestBuf,
 ) -> (CommandRef, usize) {
     match needs_rights(caller, command) {
-        true => add_rights(caller, args, to),
+        true => wrap(caller, b"_AS", args, to),
         false => (command, to.push(args.iter())),
     }
 }
 
+/// Appends a request to a buffer with the rights of its user, less the commands that this node has
+/// renamed. Returns the command and the index that it has there.
 fn wrap(
     caller: &Caller,
     wrapper: &[u8],
@@ -91,7 +96,6 @@ pub(super) fn mark_reading_steps(caller: &Caller, asked: &mut ProposalRequest) {
                 && let Keys::Inner { at } = command.keys
                 && let args = transaction.arguments.get(*request)
                 && lookup(args.from(at.into())).is_ok_and(|it| !it.is_write())
-                && transaction.across.is_none()
                 && takes_reads(caller, asked.target)
             {
                 let read = RequestBuf::of([&b"_AS_RO"[..]].into_iter().chain(args.iter().skip(1)));
@@ -102,10 +106,14 @@ pub(super) fn mark_reading_steps(caller: &Caller, asked: &mut ProposalRequest) {
     }
 }
 
-/// Has the scripts among the items proposed with the rights of their user.
-pub(super) fn substitute(caller: &Caller, proposal: &mut Proposal) {
+/// Has the scripts among the items proposed with the rights of their user, if they need them.
+pub(super) fn substitute(caller: &Caller, proposal: &mut Proposal, is_across: bool) {
+    let needs = |item: &Item| matches!(item, Item::Command { command, .. } if needs_rights(caller, *command));
+    if !proposal.request.items.iter().any(needs) {
+        return;
+    }
     let (asked, mut substitutes) = (&mut proposal.request, Box::<Substitutes>::default());
-    let (takes_reads, mut kept) = (takes_reads(caller, asked.target), 0);
+    let (takes_reads, mut kept) = (!is_across && takes_reads(caller, asked.target), 0);
     for item in &mut asked.items {
         if substitutes.requests.bytes_len() > MAX_SUBSTITUTED_BYTES {
             break;

@@ -17,7 +17,6 @@ pub(super) mod watch;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::routing::{Route, keyless_in_transaction};
-use bailiwick_cluster::transaction::locks_whole_groups;
 use bailiwick_frame::{Args, Encoder, ErrorCode};
 use bailiwick_group::group::{Eviction, ROOT_GROUP};
 use bailiwick_group::proposal::{Item, ProposalOutcome, ProposalRequest, Target, Transaction};
@@ -27,6 +26,7 @@ use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FanOut, Flag, Handler, NodeCommand, Outcome, Shortage,
 };
 use bailiwick_state_machine::state::{State, Watched};
+use bailiwick_transaction::locks_whole_groups;
 
 use super::caller::Caller;
 use super::measure::monitors::{self, is_monitored};

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bailiwick_cluster::routing::Route;
-use bailiwick_cluster::routing::fan_out::{Part, divide};
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Args, ErrorCode, RequestBuf};
 use bailiwick_group::group::ROOT_GROUP;
@@ -13,6 +12,7 @@ use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::WatchState;
 use bailiwick_state_machine::commands::{CommandError, CommandRef};
 use bailiwick_state_machine::state::Watched;
+use bailiwick_transaction::split::{Part, divide};
 
 use crate::clients::ClientFlag;
 use crate::connection::caller::Caller;

@@ -5,9 +5,9 @@
 //! release = group id verdict
 //! ```
 
-use bailiwick_cluster::transaction::Release;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::GroupId;
+use bailiwick_transaction::Release;
 
 /// Each has the number that the asking node has given to the turn.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,13 +15,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::transaction::Release;
 use bailiwick_directory::node_key::PublicKey;
 use bailiwick_group::group::{Host, NodeServices};
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{Feature, GroupId, NodeId};
 use bailiwick_runtime::rare;
+use bailiwick_transaction::Release;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

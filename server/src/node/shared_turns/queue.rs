@@ -4,8 +4,8 @@
 
 use std::time::Instant;
 
-use bailiwick_cluster::transaction::Release;
 use bailiwick_replication::NodeId;
+use bailiwick_transaction::Release;
 
 use super::LONGEST_TURN;
 use super::message::TurnMessage;

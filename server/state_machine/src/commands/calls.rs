@@ -14,8 +14,8 @@ use bailiwick_frame::Args;
 use super::{CommandError, CommandRef, Flag, Outcome};
 use crate::acl::Reason;
 
-/// Commands, keys and channels that were denied to scripts.
-pub type DeniedCalls = Vec<(Reason, Vec<u8>)>;
+/// Commands, keys and channels that were denied to scripts, each behind its [step](Calls::begin_step).
+pub type DeniedCalls = Vec<(usize, (Reason, Vec<u8>))>;
 
 /// The keys that scripts have read; `None` if they are unknown, or too many.
 pub type ScriptReads = Option<BTreeSet<Box<[u8]>>>;
@@ -23,7 +23,7 @@ pub type ScriptReads = Option<BTreeSet<Box<[u8]>>>;
 /// A reader that is no client: its keys go back with the replies, and are not left in the records.
 pub const ANONYMOUS_READER: u64 = u64::MAX;
 
-/// Maximum number of denials recorded for one client's scripts at a time.
+/// Maximum number of denials recorded for one client's scripts at a time, or for one step.
 const MAX_DENIED: usize = 16;
 /// Maximum size of the calls that monitors are shown for one batch of entries; further calls are
 /// not shown.
@@ -51,6 +51,7 @@ pub struct Calls {
     wants: Cell<Option<CallRecording>>,
     is_on: Cell<bool>,
     reader: Cell<u64>,
+    step: Cell<usize>,
     called: RefCell<Option<Box<ScriptCalls>>>,
     /// Statistics of the running script, by command number. Most scripts have no other records, and
     /// so allocate nothing.
@@ -67,13 +68,22 @@ pub struct ScriptCalls {
     /// Number of error replies, by the first word of the error. The error of a script as a whole
     /// does not count.
     pub errors: BTreeMap<String, u64>,
-    /// The requests with their databases, in order, for monitors.
-    pub shown: Vec<(usize, Vec<Box<[u8]>>)>,
+    /// The requests, in order, for monitors.
+    pub shown: Vec<ShownCall>,
     /// Keys read for each client; `None` if there are too many.
     pub read: BTreeMap<u64, ScriptReads>,
     shown_bytes: usize,
     read_bytes: usize,
     last_error: Option<String>,
+}
+
+/// A command that a script has called.
+#[derive(Clone, Debug)]
+pub struct ShownCall {
+    /// See [`Calls::begin_step`].
+    pub step: usize,
+    pub database: usize,
+    pub words: Vec<Box<[u8]>>,
 }
 
 /// Statistics of one command.
@@ -98,7 +108,14 @@ impl Calls {
     pub fn begin(&self, reader: u64) {
         self.is_on.set(self.wants.get().is_some());
         self.reader.set(reader);
+        self.step.set(0);
         self.denied.replace(Some(Vec::new()));
+    }
+
+    /// Notes the index of the next step of a transaction across groups, which may be of any client. It
+    /// is 0 outside of these.
+    pub(crate) fn begin_step(&self, step: usize) {
+        self.step.set(step);
     }
 
     /// Like [`Calls::begin`], for a client whose node is not a member of the group.
@@ -145,9 +162,11 @@ impl Calls {
 
     /// Records a call that the script's user may not make.
     pub(super) fn deny(&self, describe: impl FnOnce() -> (Reason, Vec<u8>)) {
-        let mut denied = self.denied.borrow_mut();
-        if let Some(denied) = denied.as_mut().filter(|it| it.len() < MAX_DENIED) {
-            denied.push(describe());
+        let (mut denied, step) = (self.denied.borrow_mut(), self.step.get());
+        if let Some(denied) = denied.as_mut()
+            && denied.iter().rev().take_while(|it| it.0 == step).count() < MAX_DENIED
+        {
+            denied.push((step, describe()));
         }
     }
 
@@ -181,7 +200,7 @@ impl Calls {
 
     /// Removes and returns those behind the first so many.
     #[must_use]
-    pub fn take_shown(&self, kept: usize) -> Vec<(usize, Vec<Box<[u8]>>)> {
+    pub fn take_shown(&self, kept: usize) -> Vec<ShownCall> {
         let mut called = self.called.borrow_mut();
         let shown = called.as_mut().map(|it| &mut it.shown);
         shown.map_or_else(Vec::new, |it| it.split_off(kept.min(it.len())))
@@ -258,8 +277,11 @@ impl Calls {
         self.note(|called| {
             if called.shown_bytes < MAX_SHOWN_BYTES {
                 called.shown_bytes += args.iter().map(|arg| arg.len() + 32).sum::<usize>();
-                let words = args.iter().map(Box::from).collect();
-                called.shown.push((database, words));
+                called.shown.push(ShownCall {
+                    step: self.step.get(),
+                    database,
+                    words: args.iter().map(Box::from).collect(),
+                });
             }
         });
     }

@@ -50,7 +50,7 @@ mod write_call;
 mod write_context;
 
 pub use calls::{
-    ANONYMOUS_READER, CallRecording, Calls, DeniedCalls, Runs, ScriptCalls, ScriptReads,
+    ANONYMOUS_READER, CallRecording, Calls, DeniedCalls, Runs, ScriptCalls, ScriptReads, ShownCall,
     add_script_reads,
 };
 pub use context::{Counters, Published, ReadContext};

@@ -53,6 +53,9 @@ struct Arguments {
     /// With --transactions: add scripts on large values; seeds vary as with --batches
     #[arg(long, requires = "transactions", conflicts_with_all = ["children", "power_cuts", "batches"])]
     scripts: bool,
+    /// With --transactions: make the groups the shards of a node alone, which commit jointly
+    #[arg(long, requires = "transactions", conflicts_with_all = ["children", "power_cuts", "batches", "scripts"])]
+    shards: bool,
     /// Simulate a node without a cluster
     #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels"])]
     alone: bool,
@@ -92,6 +95,7 @@ impl Arguments {
     fn scenario(&self) -> Scenario {
         match self {
             Self { alone: true, .. } => Scenario::Alone,
+            Self { shards: true, .. } => Scenario::Shards(self.groups.max(3)),
             Self { scripts: true, .. } => Scenario::LargeScripts(self.groups.max(3)),
             Self { batches: true, .. } => Scenario::Batches(self.groups.max(3)),
             Self {

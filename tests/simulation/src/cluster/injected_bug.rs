@@ -145,6 +145,10 @@ impl InjectedBug {
     pub const OF_LARGE_SCRIPTS: [(&str, Self); 1] =
         [("calls-not-compared", Self::Server(Rule::CallsNotCompared))];
 
+    /// Bugs that the shards of a node alone show soon, with their names.
+    pub const OF_SHARDS: [(&str, Self); 1] =
+        [("round-ignores-locks", Self::Server(Rule::RoundIgnoresLocks))];
+
     /// Bugs that power cuts during transactions show soon, with their names.
     pub const OF_POWER_CUTS: [(&str, Self); 3] = [
         ("prepare-not-synced", Self::Server(Rule::PrepareNotSynced)),
@@ -184,6 +188,7 @@ impl InjectedBug {
             .chain(Self::OF_CHILDREN)
             .chain(Self::OF_TRANSACTIONS)
             .chain(Self::OF_LARGE_SCRIPTS)
+            .chain(Self::OF_SHARDS)
             .chain(Self::OF_POWER_CUTS)
             .chain(Self::OF_MIXED_LEVELS);
         let mut all = all.chain(Self::OF_SEVERAL_GROUPS).chain([Self::RARE]);

@@ -123,6 +123,8 @@ pub enum Scenario {
     Batches(u32),
     /// The same, with or without batches, and with scripts on large values.
     LargeScripts(u32),
+    /// A node alone, whose shards commit pipelines and scripts jointly or in two phases.
+    Shards(u32),
 }
 
 /// Runs a seed, with or without a bug.
@@ -163,6 +165,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         Scenario::LargeScripts(groups) => Simulation::<Several>::run(seed, |rng| {
             several::plan::draw_large_scripts(rng, seed, groups, bug.is_some())
         }),
+        Scenario::Shards(groups) => {
+            Simulation::<Several>::run(seed, |rng| several::plan::draw_shards(rng, seed, groups))
+        }
         Scenario::Spread(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
         }

@@ -6,6 +6,7 @@
 
 use bailiwick_group::group::{Eviction, Fsync};
 use bailiwick_replication::Level;
+use bailiwick_transaction::Optimizations;
 use fastrand::Rng;
 
 use super::injected_bug::InjectedBug;
@@ -34,8 +35,10 @@ pub(super) struct Plan {
     pub(super) transacting_clients: u64,
     /// One in about this many decisions of such transactions has a mishap; 0 for none.
     pub(super) mishap_one_in: u32,
-    /// True if some of these transactions run in batches, which needs level 8 on all nodes.
+    /// True if these clients also send pipelines.
     pub(super) has_batches: bool,
+    /// Those that the coordinators of transactions use.
+    pub(super) optimizations: Optimizations,
     /// True if some are scripts on large values, or list keys. That needs level 8, too.
     pub(super) has_stocks: bool,
     /// Duration of faults and operators' orders, in nanoseconds.

@@ -82,6 +82,10 @@ fan_outs: "spread requests",
     /// Batches that are known to have committed, and items that batches left to run alone.
     batches: "batches",
     returned_items: "items returned",
+    /// Joint commits of shares and of steps, and rounds that a vote or their steps have cancelled.
+    joint_shares: "joint commits of shares",
+    joint_steps: "joint commits of steps",
+    cancelled_rounds: "rounds cancelled",
     /// Requests of leaders about transactions whose coordinator was silent.
     settlements: "settlements",
     /// Checkpoints that were begun while keys were locked.

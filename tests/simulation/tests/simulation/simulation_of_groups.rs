@@ -153,6 +153,27 @@ fn batches_are_strictly_serializable_under_faults() {
 }
 
 #[test]
+fn shards_are_strictly_serializable_on_every_commit_path() {
+    let total = run(Scenario::Shards(GROUPS), seeds(8, 1000));
+    let counts = [
+        total.joint_shares,
+        total.joint_steps,
+        total.cancelled_rounds,
+        total.batches,
+    ];
+    assert!(!counts.contains(&0), "{total}");
+}
+
+#[test]
+fn the_checkers_find_a_round_that_ignores_locks() {
+    find(
+        Scenario::Shards(GROUPS),
+        &InjectedBug::OF_SHARDS,
+        FOUND_WITHIN,
+    );
+}
+
+#[test]
 fn scripts_on_large_values_keep_all_items_under_faults() {
     let total = run(Scenario::LargeScripts(GROUPS), seeds(5, 1000));
     assert!(total.stock_scripts > 0, "{total}");
@@ -214,7 +235,11 @@ fn the_checkers_find_steps_that_are_not_synced() {
 
 #[test]
 fn the_same_seed_of_several_groups_does_the_same_again() {
-    for scenario in [Scenario::Groups(GROUPS), Scenario::Transactions(GROUPS)] {
+    for scenario in [
+        Scenario::Groups(GROUPS),
+        Scenario::Batches(GROUPS),
+        Scenario::Shards(GROUPS),
+    ] {
         let runs = [(); 2].map(|()| run(scenario, 5..6).to_string());
         assert_eq!(runs[0], runs[1]);
     }

@@ -142,18 +142,18 @@ impl<'a> ClientReplies<'a> {
     fn itemize_calls(&mut self) {
         let (calls, outcome) = (&self.counters.calls, &mut self.current.outcome);
         if let Some((item, shown_before)) = self.itemized {
+            // The part of a transaction across groups is an only item, and its steps count instead.
+            let denied = calls.end().into_iter();
             outcome
                 .denied
-                .extend(calls.end().into_iter().map(|it| (item, it)));
+                .extend(denied.map(|(step, it)| (item + step, it)));
             calls.begin(self.current.request.reader);
             let shown = calls.take_shown(shown_before).into_iter();
-            outcome
-                .calls
-                .extend(shown.map(|(database, words)| ItemCall {
-                    item,
-                    database,
-                    words,
-                }));
+            outcome.calls.extend(shown.map(|call| ItemCall {
+                item: item + call.step,
+                database: call.database,
+                words: call.words,
+            }));
         }
         self.itemized = Some((outcome.answered, calls.shown_count()));
     }
@@ -174,9 +174,7 @@ impl<'a> ClientReplies<'a> {
                     self.counters.calls.script_reads(),
                 );
             }
-            outcome
-                .denied
-                .extend(self.counters.calls.end().into_iter().map(|it| (0, it)));
+            outcome.denied.extend(self.counters.calls.end());
         }
         self.counters.key_changes.set_author_number(0);
     }

@@ -7,12 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
+use bailiwick_cluster::routing::fan_out;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_group::proposal::Proposal;
 use bailiwick_state_machine::commands::{self, FanOut};
+use bailiwick_transaction::split::{self, Part, PartReply};
 use bailiwick_workloads::history::{Begun, Operation, Outcome, Reply};
 
 use super::clients::group_of;
@@ -97,7 +98,7 @@ impl World {
             return;
         };
         let routes = process.routes();
-        let parts = fan_out::divide(1..=keys.len(), |at| {
+        let parts = split::divide(1..=keys.len(), |at| {
             group_of(routes.as_ref(), &keys[at - 1]).into()
         });
         drop(routes);
@@ -253,7 +254,7 @@ impl World {
         }
         let mut reply = Vec::new();
         let mut out = Encoder::new(&mut reply, Protocol::Resp2);
-        let merged = fan_out::merge(spreading.how, keys, pieces, &mut out);
+        let merged = split::merge(spreading.how, keys, pieces, &mut out);
         let is_error = |piece: &PartReply| fan_out::error_of(&piece.reply).is_some();
         match merged {
             // The meaning of an error for each key was checked before.

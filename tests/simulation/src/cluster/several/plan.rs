@@ -1,6 +1,7 @@
 //! The plans for clusters with several groups.
 
 use bailiwick_group::group::Fsync;
+use bailiwick_transaction::Optimizations;
 use fastrand::Rng;
 
 use crate::cluster::plan::{Plan, Weights, draw_distance, draw_lull};
@@ -79,6 +80,8 @@ pub(in crate::cluster) fn draw_transacting(rng: &mut Rng, seed: u64, groups: u32
         power_cut_at: rng.u64(SECOND..4 * plan.duration_ns),
         forges: false,
         flushes: seed.is_multiple_of(7),
+        // Lone transactions compete more, and have more commands for mishaps.
+        optimizations: Optimizations::except("batches,key-turns").expect("these exist"),
         ..plan
     }
 }
@@ -140,6 +143,29 @@ pub(in crate::cluster) fn draw_batches(rng: &mut Rng, seed: u64, groups: u32) ->
     };
     Plan {
         has_batches: true,
+        optimizations: Optimizations::of_seed(seed),
+        ..plan
+    }
+}
+
+/// Draws a plan for a node alone, whose groups are its shards. Every other seed has scripts on large values.
+pub(in crate::cluster) fn draw_shards(rng: &mut Rng, seed: u64, groups: u32) -> Plan {
+    let plan = draw_transacting(rng, seed, groups);
+    Plan {
+        nodes: 1,
+        groups: vec![vec![1]; groups as usize],
+        weights: Weights {
+            // Each of these stops all groups.
+            crash: plan.weights.crash.min(1),
+            stall: plan.weights.stall,
+            fill: plan.weights.fill,
+            stall_disk: plan.weights.stall_disk,
+            clock_jump: plan.weights.clock_jump,
+            ..Weights::default()
+        },
+        has_batches: true,
+        has_stocks: seed.is_multiple_of(2),
+        optimizations: Optimizations::of_seed(seed),
         ..plan
     }
 }

@@ -26,7 +26,7 @@ use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use super::roll_call::RollCalls;
 use crate::group::ROOT_GROUP;
-use crate::group::order::replica::joint::RoundEntry;
+use crate::group::order::replica::round_votes::RoundEntry;
 use crate::group::write::build::{Draft, EntryBuilder, Genesis, Housekeeping};
 use crate::group::write::refusal::Refusals;
 

@@ -11,19 +11,19 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use bailiwick_authority::transactions::Key;
 use bailiwick_replication::GroupId;
 use bailiwick_replication::consensus::LogWrite;
-use bailiwick_state_machine::commands::{JointResult, JointSteps};
+use bailiwick_state_machine::commands::JointSteps;
 use bailiwick_state_machine::state::State;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::inbox::Event;
 use super::round_order::RoundOrder;
+use super::round_votes::{RoundRun, RoundTime, RoundVote};
 use crate::group::{Group, Shared};
 use crate::proposal::{Mailbox, Proposal};
 
@@ -31,8 +31,6 @@ use crate::proposal::{Mailbox, Proposal};
 const VOTE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Maximum further time for which it waits while the last voter runs central steps.
 const STEPS_TIMEOUT: Duration = Duration::from_millis(80);
-/// Maximum amount by which a shard advances its time to that of the others.
-const MAX_ALIGNMENT_MS: i64 = 100;
 /// Maximum wait of [`Group::await_round`].
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -69,45 +67,10 @@ struct RoundProgress {
     has_sent_messages: bool,
 }
 
-/// A shard's vote for a round.
-#[derive(Clone)]
-pub(super) struct RoundVote {
-    pub(super) group: GroupId,
-    pub(super) shared: Weak<Shared>,
-    pub(super) time: RoundTime,
-}
-
-/// What the central steps of a round have come to.
-pub struct RoundRun {
-    /// Its shares are in the order of the groups.
-    pub result: JointResult,
-    pub nanos: u64,
-    /// True if their scripts have published something.
-    pub(super) has_messages: bool,
-}
-
 /// What a shard is asked to run in a round.
 pub(crate) struct RoundShare {
     pub(super) round: Arc<JointRound>,
     pub(super) parts: Vec<Box<Proposal>>,
-}
-
-/// The time and the earliest moment that a shard offers for its entry.
-#[derive(Clone, Copy)]
-pub(crate) struct RoundTime {
-    pub(crate) time_ms: i64,
-    /// The Unix time minus `time_ms`.
-    pub(crate) offset_ms: i64,
-    pub(crate) moment_ms: i64,
-}
-
-/// What the entry of a shard has to respect.
-#[derive(Clone, Copy)]
-pub(crate) struct RoundEntry<'a> {
-    pub(crate) time_ms: i64,
-    pub(crate) moment_ms: i64,
-    /// The keys that it must not evict, since steps have already used their values; sorted.
-    pub(crate) spared: &'a [Key],
 }
 
 /// What a shard adds to the record.
@@ -231,12 +194,7 @@ impl JointRound {
             self.cancel();
             return None;
         }
-        let moment_ms = progress.votes.iter().map(|it| it.time.moment_ms).max()?;
-        let own = progress.votes.iter().find(|it| Some(it.group) == group)?;
-        Some(RoundTime {
-            moment_ms,
-            ..own.time
-        })
+        RoundVote::agreed_time(&progress.votes, group?)
     }
 
     fn close_vote(
@@ -245,7 +203,7 @@ impl JointRound {
         run_steps: impl FnOnce(&JointSteps, &[RoundVote]) -> Option<RoundRun>,
     ) {
         if let Some(steps) = &self.steps {
-            if align_times(&mut progress.votes).is_none() {
+            if RoundVote::align_times(&mut progress.votes).is_none() {
                 return;
             }
             let mut votes = progress.votes.clone();
@@ -310,18 +268,6 @@ impl JointRound {
     }
 }
 
-/// Gives all votes the latest Unix time, so that a script has only one. `None` if they are far apart.
-fn align_times(votes: &mut [RoundVote]) -> Option<()> {
-    let unix_times = votes.iter().map(|it| it.time.time_ms + it.time.offset_ms);
-    let (earliest_ms, latest_ms) = (unix_times.clone().min()?, unix_times.max()?);
-    (latest_ms - earliest_ms <= MAX_ALIGNMENT_MS).then(|| {
-        for RoundVote { time, .. } in votes {
-            time.time_ms = latest_ms - time.offset_ms;
-            time.moment_ms = time.moment_ms.max(time.time_ms);
-        }
-    })
-}
-
 impl Shared {
     /// Whether nothing is known to keep the other shards waiting.
     pub(crate) fn suits_rounds(&self) -> bool {
@@ -347,7 +293,10 @@ impl Group {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Weak;
+
     use bailiwick_frame::{Protocol, RequestBuf};
+    use bailiwick_state_machine::commands::JointResult;
 
     use super::*;
 
@@ -394,10 +343,10 @@ mod tests {
             vote
         };
         let mut votes = [at(5000, 0), at(1003, 4000)];
-        assert!(align_times(&mut votes).is_some());
+        assert!(RoundVote::align_times(&mut votes).is_some());
         let times = votes.map(|it| (it.time.time_ms, it.time.moment_ms));
         assert_eq!(times, [(5003, 5003), (1003, 1003)]);
-        assert!(align_times(&mut [at(5000, 0), at(1000, 0)]).is_none());
+        assert!(RoundVote::align_times(&mut [at(5000, 0), at(1000, 0)]).is_none());
     }
 
     #[test]
@@ -409,6 +358,8 @@ mod tests {
                     requests: RequestBuf::default(),
                     steps: Vec::new(),
                     needs_items: false,
+                    itemizes_calls: false,
+                    lists_reads: false,
                 }),
                 ..round_of(1)
             };

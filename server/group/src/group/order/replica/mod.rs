@@ -8,5 +8,6 @@ pub(crate) mod joint;
 pub(crate) mod pace;
 pub(crate) mod parked;
 pub(crate) mod round_order;
+pub(crate) mod round_votes;
 pub(crate) mod runtime;
 pub(crate) mod scheduler;

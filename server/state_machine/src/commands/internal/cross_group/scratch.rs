@@ -347,7 +347,10 @@ impl<'a> Scratch<'a> {
         let calls_listings = rehearsed.is_some_and(|it| !it.key_counts.is_empty());
         let (scope, mut is_overlong) = (self.scope.as_ref(), false);
         let run = |inner: &mut WriteContext<'_>| {
+            let mut begun = 0;
             part.answer_steps(out, |step, out| {
+                counters.calls.begin_step(begun);
+                begun += 1;
                 check_damage()?;
                 if is_overlong {
                     return Err(TOO_LONG_FOR_BATCH);

@@ -178,6 +178,10 @@ impl Scripts {
     /// Copies the script or library of a request, unless `from` lacks it or is about to evict it. True if
     /// this has it afterwards.
     pub(crate) fn copy_fresh(&mut self, from: &Self, command: &Command, args: Args<'_>) -> bool {
+        if let Keys::Inner { at } = command.keys {
+            let request = args.from(at.into());
+            return lookup_logged(request).is_ok_and(|it| self.copy_fresh(from, &it, request));
+        }
         let digest = match command.name {
             "eval" | "eval_ro" => Some(script_digest(args.arg(1))),
             "evalsha" | "evalsha_ro" => parse_digest(args.arg(1)),

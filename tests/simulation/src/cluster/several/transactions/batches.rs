@@ -1,16 +1,16 @@
-//! Pipelines of several connections that reach a node together, and share batches.
+//! Pipelines, which share the batches of their node.
 //!
 //! What does not fit into a batch, or is returned by it, runs alone afterwards. So a returned item
 //! that has had an effect is executed twice, which the workload notices.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
-use bailiwick_cluster::transaction::{BatchClass, fit, run_batch};
 use bailiwick_frame::reply::extent_at_any_depth;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_harness::client::{Value, decode};
+use bailiwick_transaction::{Terms, fit, submit};
 use bailiwick_workloads::transacting::{Job, Request, Workload};
 
 use super::connection::{Connection, words};
@@ -23,61 +23,44 @@ struct PendingJobs {
     has_failed: bool,
 }
 
-/// Runs one batch for each class among the pipelines, and then the jobs that are left.
+/// Submits as much of a pipeline as fits a batch, and then runs the jobs that are left.
 pub(super) async fn work(
-    gateway: Rc<Gateway>,
+    gateway: Gateway,
     workload: Rc<RefCell<Workload>>,
-    pipelines: Vec<Vec<Job>>,
+    jobs: Vec<Job>,
 ) -> Result<(), String> {
-    let mut pipelines = Vec::from_iter(pipelines.into_iter().map(|jobs| PendingJobs {
+    let mut pipeline = PendingJobs {
         jobs: jobs.into(),
         has_failed: false,
-    }));
-    let mut lanes = BTreeMap::<BatchClass, Vec<_>>::new();
-    for pipeline in &mut pipelines {
-        let mut proposal = pipeline.proposal();
-        proposal.request.protocol = gateway.protocol;
-        let fit = fit(&*gateway, &proposal.request);
-        if fit.items > 0 {
-            proposal.request.items.truncate(fit.items);
-            proposal.request.note_scripts();
-            let lane = lanes.entry(fit.class).or_default();
-            lane.push((pipeline, proposal));
-        }
+    };
+    let mut proposal = pipeline.proposal();
+    proposal.request.protocol = gateway.node.protocol;
+    let fit = fit(&gateway, &proposal.request);
+    if fit.items > 1 {
+        proposal.request.items.truncate(fit.items);
+        proposal.request.note_scripts();
+        let terms = Terms {
+            fit: Some(fit),
+            ..Terms::default()
+        };
+        submit(&gateway, &mut proposal, terms).await;
+        pipeline.take_replies(
+            &proposal,
+            &mut workload.borrow_mut(),
+            gateway.node.now.get(),
+        )?;
     }
     let mut connection = Connection::new(&gateway);
-    for lane in lanes.into_values() {
-        let (senders, mut proposals): (Vec<_>, Vec<_>) = lane.into_iter().unzip();
-        let items: usize = proposals.iter().map(|it| it.request.items.len()).sum();
-        if items < 2 {
-            continue;
-        }
-        gateway.start_clock();
-        let conclusion = run_batch(&*gateway, &mut proposals).await.conclusion;
-        let answered: usize = proposals.iter().map(|it| it.outcome.answered).sum();
-        let is_committed = conclusion.releases.is_some();
-        connection.note_conclusion(conclusion);
-        let mut counts = gateway.counts.borrow_mut();
-        counts.batches += u64::from(is_committed);
-        counts.returned_items += (items - answered) as u64;
-        for (pipeline, proposal) in senders.into_iter().zip(proposals) {
-            let now = gateway.now.get();
-            pipeline.take_replies(&proposal, &mut workload.borrow_mut(), now)?;
-        }
-    }
     let given_up = Value::Error("TRYAGAIN An earlier request has failed".to_owned());
-    for mut pipeline in pipelines {
-        for job in pipeline.jobs {
-            if pipeline.has_failed {
-                let now = gateway.now.get();
-                workload.borrow_mut().conclude(job, &given_up, now)?;
-            } else {
-                let reply = connection.run_job(job, &workload).await?;
-                pipeline.has_failed = matches!(reply, Value::Error(_));
-            }
+    for job in pipeline.jobs {
+        if pipeline.has_failed {
+            let now = gateway.node.now.get();
+            workload.borrow_mut().conclude(job, &given_up, now)?;
+        } else {
+            let reply = connection.run_job(job, &workload).await?;
+            pipeline.has_failed = matches!(reply, Value::Error(_));
         }
     }
-    connection.finish().await;
     Ok(())
 }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bailiwick_cluster::routing::fan_out::error_of;
 use bailiwick_cluster::routing::listing::{ListingAnswer, ListingVerdict, has_all_children, judge};
-use bailiwick_cluster::transaction::{Census, GroupAccess};
 use bailiwick_frame::ReplyRef;
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_transaction::{Census, GroupAccess};
 
 use super::gateway::Gateway;
 

@@ -9,9 +9,6 @@ use bailiwick_authority::authority::NotServed;
 use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
-use bailiwick_cluster::transaction::{
-    Conclusion, GroupAccess, Releases, locks_whole_groups, named_keys, reservation, run, withdrawal,
-};
 use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_frame::Encoder;
 use bailiwick_group::proposal::{Item, Proposal};
@@ -19,27 +16,26 @@ use bailiwick_harness::client::{Value, decode};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::Watched;
+use bailiwick_transaction::{
+    GroupAccess, Terms, locks_whole_groups, named_keys, reservation, submit, withdrawal,
+};
 use bailiwick_workloads::transacting::{Job, Request, Workload};
 
-use super::census::census;
 use super::gateway::Gateway;
 use crate::cluster::requests::{self, Words};
 
 /// A request reserves its keys the second time that it finds one locked, and then at every so many.
 const TRIES_PER_RESERVATION: u32 = 4;
 
-type Sent = <Gateway as GroupAccess>::Sent;
-
 pub(super) struct Connection<'a> {
     gateway: &'a Gateway,
     /// Each key with the group that has reported its state.
     watched: Vec<(GroupId, Watched)>,
-    releases: Vec<Releases<Sent>>,
 }
 
 /// Does jobs one after the other.
 pub(super) async fn work(
-    gateway: Rc<Gateway>,
+    gateway: Gateway,
     workload: Rc<RefCell<Workload>>,
     jobs: Vec<Job>,
 ) -> Result<(), String> {
@@ -47,7 +43,6 @@ pub(super) async fn work(
     for job in jobs {
         connection.run_job(job, &workload).await?;
     }
-    connection.finish().await;
     Ok(())
 }
 
@@ -65,7 +60,6 @@ impl<'a> Connection<'a> {
         Self {
             gateway,
             watched: Vec::new(),
-            releases: Vec::new(),
         }
     }
 
@@ -77,24 +71,11 @@ impl<'a> Connection<'a> {
     ) -> Result<Value, String> {
         loop {
             let reply = self.request(&job.request).await;
-            let now = self.gateway.now.get();
+            let now = self.gateway.node.now.get();
             match workload.borrow_mut().conclude(job, &reply, now)? {
                 Some(next) => job = next,
                 None => return Ok(reply),
             }
-        }
-    }
-
-    pub(super) fn note_conclusion(&mut self, conclusion: Conclusion<Sent>) {
-        self.gateway.efforts.borrow_mut().push(conclusion.effort);
-        self.releases.extend(conclusion.releases);
-    }
-
-    /// Lets the client go on, and waits for the releases.
-    pub(super) async fn finish(self) {
-        self.gateway.has_replied.set(true);
-        for releases in self.releases {
-            releases.finish(self.gateway, drop).await;
         }
     }
 
@@ -163,7 +144,7 @@ impl<'a> Connection<'a> {
         let concerns_all_keys = match &proposal.request.items[0] {
             Item::Command { command, .. } => command.concerns_all_keys(),
             Item::Transaction(it) => {
-                locks_whole_groups(it.commands().map(|it| it.0), self.gateway.level)
+                locks_whole_groups(it.commands().map(|it| it.0), self.gateway.level())
             }
             Item::Expire(_) => false,
         };
@@ -176,7 +157,7 @@ impl<'a> Connection<'a> {
 
     async fn execute(&mut self, mut proposal: Box<Proposal>, route: Route) -> Box<Proposal> {
         (proposal.request.is_atomic, proposal.request.keeps_order) = (true, true);
-        proposal.request.protocol = self.gateway.protocol;
+        proposal.request.protocol = self.gateway.node.protocol;
         let (mut proposal, met) = match route {
             Route::To(target) => {
                 proposal.request.target = target;
@@ -187,11 +168,18 @@ impl<'a> Connection<'a> {
             }
             _ => (proposal, None),
         };
-        let gateway = self.gateway;
-        gateway.start_clock();
-        let take_census = async || census(gateway).await;
-        let conclusion = run(gateway, &mut proposal, met, take_census).await;
-        self.note_conclusion(conclusion);
+        let terms = Terms {
+            met,
+            ..Terms::default()
+        };
+        proposal.outcome.answered = 0;
+        let report = submit(self.gateway, &mut proposal, terms).await;
+        self.gateway
+            .node
+            .gathered
+            .borrow_mut()
+            .efforts
+            .push(report.effort);
         proposal
     }
 
@@ -238,7 +226,7 @@ impl<'a> Connection<'a> {
                 Next::Locate { .. } => unreachable!("the search is over"),
                 Next::Changed => {
                     proposal.outcome.replies.clear();
-                    Encoder::new(&mut proposal.outcome.replies, gateway.protocol).null_array();
+                    Encoder::new(&mut proposal.outcome.replies, gateway.node.protocol).null_array();
                     break Ok(proposal);
                 }
                 Next::Refused(error) => {

@@ -3,10 +3,11 @@
 //! The clients are those of [`transacting`](bailiwick_workloads::transacting). Each of their jobs is a task on some
 //! node (`tasks`), which does what a connection does (`connection`, `census`), and reaches the groups through a
 //! `gateway`. Beside all other faults, single commands have `mishaps`. `end` has the last checks.
-//! In some runs, a task may also have the pipelines of several connections (`batches`).
+//! In some runs, clients also send pipelines (`batches`). These share commits in the real lanes of their
+//! node, with some optimizations switched off. The shards of a node alone commit in `rounds`.
 //!
-//! Out of scope: the line in which the transactions of one node wait for each other, and reads that a
-//! connection answers from its node's state.
+//! Out of scope: the turns that nodes take at busy keys, and reads that a connection answers from its
+//! node's state.
 
 mod batches;
 mod census;
@@ -14,6 +15,7 @@ mod connection;
 mod end;
 mod gateway;
 mod mishaps;
+mod rounds;
 mod tasks;
 
 use std::cell::{Cell, RefCell};
@@ -22,9 +24,9 @@ use std::rc::Rc;
 
 use bailiwick_authority::authority::Place;
 use bailiwick_cluster::routing::internal_request;
-use bailiwick_cluster::transaction::{Effort, ScriptHints};
 use bailiwick_control::handoff::{Settlement, settlements};
 use bailiwick_replication::GroupId;
+use bailiwick_transaction::Effort;
 use bailiwick_workloads::transacting::Workload;
 
 use super::places::HOMES;
@@ -32,8 +34,9 @@ use super::{ClusterEvent, World};
 use crate::cluster::agenda::Event;
 use crate::cluster::network::Links;
 use crate::cluster::{MS, SECOND};
-use gateway::Gateway;
-use tasks::{Employer, Letter, Task};
+use gateway::{Gateway, Surroundings};
+use rounds::PendingRound;
+use tasks::{Employer, Letter, Task, Woken};
 
 /// The prefixes that get groups of their own first, so that most of a run has keys in three groups.
 const FIRST_PREFIXES: [&str; 2] = ["a:", "b:"];
@@ -47,6 +50,8 @@ pub(in crate::cluster) enum TransactionEvent {
     Poll(usize),
     /// A proposal that was held up is submitted.
     Submit(usize),
+    /// The shards of a round are looked at.
+    Round(usize),
     Crash(u64),
 }
 
@@ -57,8 +62,10 @@ pub(super) struct Transacting {
     tasks: BTreeMap<usize, Task>,
     letters: BTreeMap<usize, Letter>,
     attempts: Rc<Cell<u64>>,
-    /// By node.
-    hints: BTreeMap<u64, Rc<ScriptHints>>,
+    rounds: BTreeMap<usize, PendingRound>,
+    woken: Woken,
+    /// By the node and the number of its start.
+    nodes: BTreeMap<(u64, u64), Rc<Surroundings>>,
 }
 
 impl World {
@@ -92,6 +99,7 @@ impl World {
             TransactionEvent::Crash(node) if self.faults => self.crash_for_a_while(node),
             TransactionEvent::Act(_) | TransactionEvent::Crash(_) => {}
             TransactionEvent::Poll(task) => self.poll_task(task),
+            TransactionEvent::Round(number) => self.try_round(number),
             TransactionEvent::Submit(ticket) => self.submit_letter(ticket),
         }
     }
@@ -110,7 +118,12 @@ impl World {
                 .map(|_| workload.borrow_mut().begin_pipeline(client, rng, now))
                 .collect();
             self.tell(|| format!("client {client} begins {pipelines:?}"));
-            return self.spawn(node, employer, |it| batches::work(it, workload, pipelines));
+            for jobs in pipelines {
+                self.spawn(node, employer, |it| {
+                    batches::work(it, workload.clone(), jobs)
+                });
+            }
+            return;
         }
         let job = workload.borrow_mut().begin(client, &mut self.rng, self.now);
         self.tell(|| format!("client {client} begins {job:?}"));
@@ -182,7 +195,7 @@ impl World {
 }
 
 /// Does what the job of a leader does.
-async fn settle(gateway: Rc<Gateway>, own: GroupId, due: Vec<Settlement>) -> Result<(), String> {
+async fn settle(gateway: Gateway, own: GroupId, due: Vec<Settlement>) -> Result<(), String> {
     let order = |group, words: Vec<Vec<u8>>| {
         gateway.order(group, &Vec::from_iter(words.iter().map(Vec::as_slice)))
     };

@@ -1,19 +1,25 @@
 //! Tasks: futures that a node polls when something has arrived for them, and that die with it.
 
 use std::cell::{Cell, RefCell};
-use std::pin::Pin;
+use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
 
-use bailiwick_cluster::transaction::Distance;
 use bailiwick_frame::Protocol;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
+use bailiwick_transaction::{Distance, Lanes, ScriptHints};
+use parking_lot::Mutex;
 
 use super::TransactionEvent;
-use super::gateway::{Gateway, NodeReplicas, Slot};
+use super::gateway::{Gateway, NodeReplicas, Slot, Surroundings, Work};
+use super::rounds::PendingRound;
 use crate::cluster::MS;
 use crate::cluster::several::World;
+
+/// One in so many tasks finds the groups at other distances.
+const NEW_DISTANCES_ONE_IN: u32 = 4;
 
 /// Whom a task works for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +27,8 @@ pub(super) enum Employer {
     Client(usize),
     /// The leader of the first group, which settles transactions with the second.
     Leader(u64, GroupId, GroupId),
+    /// The node itself: it drives a lane, or commits a batch.
+    Node,
 }
 
 /// One start of a node.
@@ -33,8 +41,23 @@ pub(super) struct Life {
 pub(super) struct Task {
     employer: Employer,
     life: Life,
-    gateway: Rc<Gateway>,
-    future: Pin<Box<dyn Future<Output = Result<(), String>>>>,
+    node: Rc<Surroundings>,
+    work: Work,
+    waker: Waker,
+}
+
+/// The tasks that others have woken.
+pub(super) type Woken = Arc<Mutex<BTreeSet<usize>>>;
+
+struct TaskWaker {
+    task: usize,
+    woken: Woken,
+}
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        self.woken.lock().insert(self.task);
+    }
 }
 
 /// A proposal of a task, from when it is sent until it is answered. It outlasts the task.
@@ -52,46 +75,81 @@ impl World {
         &mut self,
         id: u64,
         employer: Employer,
-        work: impl FnOnce(Rc<Gateway>) -> F,
+        work: impl FnOnce(Gateway) -> F,
     ) {
-        let node = &self.nodes[&id];
-        let Some(process) = &node.running else {
+        let Some(node) = self.surroundings(id) else {
             return;
         };
-        // Distances only choose the decider and the form of a snapshot, so any have to be right.
-        let all = [Distance::Here, Distance::Near, Distance::Far];
-        let distances = self.plan.groups.iter().map(|_| all[self.rng.usize(..3)]);
-        let gateway = Rc::new(Gateway {
+        // Distances only choose lanes, deciders and the form of a snapshot, so any have to be right.
+        if node.distances.borrow().is_empty() || self.rng.u32(..NEW_DISTANCES_ONE_IN) == 0 {
+            let all = [Distance::Here, Distance::Near, Distance::Far];
+            let choices = if node.is_lone { 1 } else { all.len() };
+            let distances = self
+                .plan
+                .groups
+                .iter()
+                .map(|_| all[self.rng.usize(..choices)]);
+            node.distances.replace(distances.collect());
+            node.busy_key.take();
+        }
+        node.now.set(self.now);
+        let life = Life {
             node: id,
-            incarnation: node.incarnation,
-            directory: process.services.cluster_node.directory().clone(),
-            attempts: self.case.transacting.attempts.clone(),
-            distances: distances.collect(),
-            level: process.cluster_level.get(),
-            protocol: [Protocol::Resp2, Protocol::Resp3][id as usize % 2],
-            hints: self.case.transacting.hints.entry(id).or_default().clone(),
-            local: RefCell::default(),
-            now: Cell::default(),
-            wall_us: Cell::default(),
-            deadline: Cell::default(),
-            has_replied: Cell::default(),
-            sent: RefCell::default(),
-            wakes_at: RefCell::default(),
-            counts: RefCell::default(),
-            efforts: RefCell::default(),
-        });
-        let task = Task {
-            employer,
-            life: Life {
-                node: id,
-                starts: node.starts,
-            },
-            future: Box::pin(work(gateway.clone())),
-            gateway,
+            starts: self.nodes[&id].starts,
         };
-        let number = self.next_ticket();
-        self.case.transacting.tasks.insert(number, task);
+        let work = Box::pin(work(Gateway::new(node.clone())));
+        let number = self.add_task(employer, life, node, work);
         self.poll_task(number);
+    }
+
+    /// Those of the node's present start, if it is up.
+    fn surroundings(&mut self, id: u64) -> Option<Rc<Surroundings>> {
+        let (node, transacting) = (&self.nodes[&id], &mut self.case.transacting);
+        let process = node.running.as_ref()?;
+        let of_start = transacting
+            .nodes
+            .entry((id, node.starts))
+            .or_insert_with(|| {
+                Rc::new(Surroundings {
+                    node: id,
+                    incarnation: node.incarnation,
+                    directory: process.services.cluster_node.directory().clone(),
+                    protocol: [Protocol::Resp2, Protocol::Resp3][id as usize % 2],
+                    is_lone: self.plan.nodes == 1,
+                    optimizations: self.plan.optimizations,
+                    attempts: transacting.attempts.clone(),
+                    level: Cell::new(process.cluster_level.get()),
+                    distances: RefCell::default(),
+                    hints: ScriptHints::default(),
+                    lanes: Lanes::default(),
+                    busy_key: RefCell::default(),
+                    local: RefCell::default(),
+                    now: Cell::default(),
+                    wall_us: Cell::default(),
+                    gathered: RefCell::default(),
+                })
+            });
+        Some(of_start.clone())
+    }
+
+    fn add_task(
+        &mut self,
+        employer: Employer,
+        life: Life,
+        node: Rc<Surroundings>,
+        work: Work,
+    ) -> usize {
+        let (task, woken) = (self.next_ticket(), self.case.transacting.woken.clone());
+        let waker = Arc::new(TaskWaker { task, woken }).into();
+        let added = Task {
+            employer,
+            life,
+            node,
+            work,
+            waker,
+        };
+        self.case.transacting.tasks.insert(task, added);
+        task
     }
 
     pub(super) fn is_alive(&self, life: Life) -> bool {
@@ -101,9 +159,11 @@ impl World {
 
     /// Whether a task is still working for this employer.
     pub(super) fn is_served(&self, employer: Employer) -> bool {
-        self.case.transacting.tasks.values().any(|it| {
-            it.employer == employer && self.is_alive(it.life) && !it.gateway.has_replied.get()
-        })
+        self.case
+            .transacting
+            .tasks
+            .values()
+            .any(|it| it.employer == employer && self.is_alive(it.life))
     }
 
     /// Whether no task and no proposal of one is under way.
@@ -139,7 +199,7 @@ impl World {
         let Some(mut task) = task.filter(|it| self.is_alive(it.life)) else {
             return;
         };
-        let (life, gateway) = (task.life, task.gateway.clone());
+        let (life, around) = (task.life, task.node.clone());
         let node = &self.nodes[&life.node];
         if node.stalled_until > self.now {
             self.plan_transacting(node.stalled_until, TransactionEvent::Poll(number));
@@ -147,35 +207,61 @@ impl World {
             return;
         }
         let wall_ms = node.clocks.wall_ms(self.now).unsigned_abs();
-        gateway.wall_us.set(wall_ms * 1000);
-        gateway.now.set(self.now);
-        let replicas = node.running.iter().flat_map(|it| &it.group_replicas);
-        gateway.local.replace(Some(NodeReplicas {
-            directory: gateway.directory.clone(),
+        around.wall_us.set(wall_ms * 1000);
+        around.now.set(self.now);
+        let process = node.running.as_ref().expect("it is alive");
+        around.level.set(process.cluster_level.get());
+        let replicas = process.group_replicas.iter();
+        around.local.replace(Some(NodeReplicas {
+            directory: around.directory.clone(),
             replicas: replicas.map(|(id, it)| (*id, it.shared.clone())).collect(),
             clock: node.clocks.clock(self.now),
         }));
-        let context = &mut Context::from_waker(Waker::noop());
-        match task.future.as_mut().poll(context) {
+        match task
+            .work
+            .as_mut()
+            .poll(&mut Context::from_waker(&task.waker))
+        {
             Poll::Pending => drop(self.case.transacting.tasks.insert(number, task)),
-            Poll::Ready(Ok(())) => {}
+            Poll::Ready(Ok(())) => drop(task),
             Poll::Ready(Err(text)) => self.fail(text),
         }
-        gateway.local.take();
-        for at in gateway.wakes_at.take() {
-            self.plan_transacting(at, TransactionEvent::Poll(number));
+        around.local.take();
+        self.take_gathered(number, life, &around);
+    }
+
+    /// Sets in motion what a task has begun while it was polled.
+    fn take_gathered(&mut self, task: usize, life: Life, around: &Rc<Surroundings>) {
+        let gathered = around.gathered.take();
+        for at in gathered.wakes_at {
+            self.plan_transacting(at, TransactionEvent::Poll(task));
         }
-        self.counts.add(&gateway.counts.take());
-        for effort in gateway.efforts.take() {
+        self.counts.add(&gathered.counts);
+        for effort in gathered.efforts {
             self.count_effort(effort);
         }
-        for (proposal, slot) in gateway.sent.take() {
+        for (proposal, slot) in gathered.sent {
+            let held = Some(proposal);
             self.post(Letter {
-                task: number,
+                task,
                 life,
                 slot,
-                held: Some(proposal),
+                held,
             });
+        }
+        for round in gathered.rounds {
+            let (number, pending) = (self.next_ticket(), PendingRound { round, task, life });
+            self.case.transacting.rounds.insert(number, pending);
+            self.plan_transacting(self.now, TransactionEvent::Round(number));
+        }
+        let mut ready = std::mem::take(&mut *self.case.transacting.woken.lock());
+        for work in gathered.spawned {
+            ready.insert(self.add_task(Employer::Node, life, around.clone(), work));
+        }
+        // They may run on other threads, and so in any order.
+        for task in ready {
+            let at = self.now + self.rng.u64(..MS / 20);
+            self.plan_transacting(at, TransactionEvent::Poll(task));
         }
     }
 

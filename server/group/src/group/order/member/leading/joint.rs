@@ -6,14 +6,14 @@
 use bailiwick_frame::Args;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Feature;
-use bailiwick_state_machine::commands::CommandRef;
+use bailiwick_state_machine::commands::{CommandRef, ItemOutputs, ShardCalls, lookup_logged};
 use bailiwick_state_machine::state::State;
 
 use crate::group::order::member::Member;
 use crate::group::order::member::residency::LogGuard;
-use crate::group::order::replica::joint::{RoundEntry, RoundTime};
+use crate::group::order::replica::round_votes::{RoundEntry, RoundTime};
 use crate::group::write::refusal::Refusals;
-use crate::proposal::Proposal;
+use crate::proposal::{Item, Proposal};
 
 /// Maximum size of the other proposals in the entry of a round.
 const MAX_SHARING_BYTES: u64 = 1 << 20;
@@ -36,7 +36,7 @@ impl Member {
     }
 
     /// Returns the time of the next entry and its earliest moment, if it would run all of these parts.
-    pub(crate) fn vote(&mut self, parts: &[Box<Proposal>], now: u64) -> Option<RoundTime> {
+    pub fn vote(&mut self, parts: &[Box<Proposal>], now: u64) -> Option<RoundTime> {
         let may_log = self.leading.leads()
             && self.replica.is_solo()
             && self.replica.has_room()
@@ -91,13 +91,30 @@ impl Member {
                 .any(|it| guard.judge_proposal(it).is_some() || it.request.has_command(lacks_home))
     }
 
-    /// Proposes the parts for which this member has just voted.
-    pub(crate) fn lead_joint(
+    /// Proposes the parts for which this member has just voted. With central steps that is one without
+    /// items, which gets their calls.
+    ///
+    /// # Panics
+    /// The member has done something else since its vote.
+    pub fn lead_joint(
         &mut self,
-        parts: Vec<Box<Proposal>>,
-        entry: RoundEntry<'_>,
+        mut parts: Vec<Box<Proposal>>,
+        time: RoundTime,
+        calls: Option<&ShardCalls>,
         now: u64,
     ) {
+        if let Some(calls) = calls {
+            let (part, args) = (&mut parts[0].request, calls.request.get(0));
+            part.set_request(args);
+            part.serials.push(ItemOutputs::BEFORE);
+            let command = lookup_logged(args).expect("this build has made it");
+            part.items.push(Item::command(0, 0, command));
+        }
+        let entry = RoundEntry {
+            time_ms: time.time_ms,
+            moment_ms: time.moment_ms,
+            spared: calls.map_or(&[], |it| &it.keys),
+        };
         let (is_shared, deadline) = (
             self.may_share_round(),
             now + self.options.request_timeout_ns,

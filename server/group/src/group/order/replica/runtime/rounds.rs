@@ -4,24 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bailiwick_keyspace::AccessClock;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Wal;
 use bailiwick_runtime::{rare, wait};
-use bailiwick_state_machine::commands::{
-    Counters, ItemOutputs, JointSteps, ShardCalls, WaitingShard, lookup_logged,
-};
 use parking_lot::MutexGuard;
 
 use super::{RETRY_NS, Runtime};
 use crate::group::clock::boot_ns;
 use crate::group::order::replica::inbox::Inbox;
-use crate::group::order::replica::joint::{
-    RoundEntry, RoundRun, RoundShare, RoundVote, ShardWrite,
-};
+use crate::group::order::replica::joint::{RoundShare, ShardWrite};
+use crate::group::order::replica::round_votes::{RoundRun, RoundVote};
 use crate::group::write::refusal::hindrance;
 use crate::group::{Host, Shared, stop_process};
-use crate::proposal::{Item, ProposalRequest};
 
 impl Runtime {
     /// Votes, and if all shards agree, logs and applies the parts.
@@ -29,7 +23,7 @@ impl Runtime {
         this: &mut MutexGuard<'_, Self>,
         shared: &Arc<Shared>,
         wal: &Wal,
-        RoundShare { round, mut parts }: RoundShare,
+        RoundShare { round, parts }: RoundShare,
     ) {
         let _gate = shared.rounds.gate.lock();
         let (host, inbox) = (this.host.clone(), this.inbox.clone());
@@ -46,28 +40,19 @@ impl Runtime {
         });
         let mut script_counters = None;
         let agreed = round.agree(vote, |steps, votes| {
-            let counters = script_counters.insert(shared.counters());
+            let (run, counters) = RoundRun::of(steps, votes, shared, fastrand::u64(..))?;
             // Scripts can write far more than the size of their requests, for which the shards have voted.
-            run_steps(steps, votes, shared, counters).filter(|run| {
-                let bytes = run.result.shares.iter().map(|it| it.request.bytes_len());
-                wal.has_room(bytes.sum::<usize>() as u64).is_ok()
-            })
+            let bytes = run.result.shares.iter().map(|it| it.request.bytes_len());
+            wal.has_room(bytes.sum::<usize>() as u64).ok()?;
+            script_counters = Some(counters);
+            Some(run)
         });
         let Some(time) = agreed else {
             return rare::mark("round-cancelled");
         };
         let calls = round.run().map(|it| &it.result.shares[parts[0].ticket]);
-        if let Some(calls) = calls {
-            add_calls(&mut parts[0].request, calls);
-        }
         let now = boot_ns();
-        let spared = calls.map_or(&[][..], |it| &it.keys);
-        let entry = RoundEntry {
-            time_ms: time.time_ms,
-            moment_ms: time.moment_ms,
-            spared,
-        };
-        this.member.lead_joint(parts, entry, now);
+        this.member.lead_joint(parts, time, calls, now);
         let work = this.member.ready(now);
         this.trace(work.write.as_ref(), now);
         this.send(work.messages);
@@ -111,46 +96,6 @@ impl Runtime {
             round.meet();
         }
     }
-}
-
-/// Runs the central steps of a round on the states of its shards, which wait meanwhile.
-fn run_steps(
-    steps: &JointSteps,
-    votes: &[RoundVote],
-    own: &Shared,
-    counters: &Counters,
-) -> Option<RoundRun> {
-    let (began_ns, access) = (boot_ns(), own.tuning().access);
-    let all = votes.iter().map(|it| it.shared.upgrade());
-    let all = all.collect::<Option<Vec<_>>>()?;
-    let states = Vec::from_iter(all.iter().map(|it| it.state.read()));
-    let shards = states.iter().zip(votes).map(|(state, vote)| WaitingShard {
-        view: state.view(vote.time.time_ms),
-        level: state.level,
-        waiters: &state.waiters,
-        clock: AccessClock::new(access, vote.time.time_ms, fastrand::u64(..)),
-    });
-    counters.calls.begin(0);
-    let result = steps.run(&Vec::from_iter(shards), &own.script_input(), counters)?;
-    let nanos = boot_ns().saturating_sub(began_ns);
-    let has_messages = !counters.published.borrow().is_empty();
-    Some(RoundRun {
-        result,
-        nanos,
-        has_messages,
-    })
-}
-
-/// Makes the calls the only item of a part.
-fn add_calls(part: &mut ProposalRequest, calls: &ShardCalls) {
-    let args = calls.request.get(0);
-    part.set_request(args);
-    part.serials.push(ItemOutputs::BEFORE);
-    part.items.push(Item::Command {
-        request: 0,
-        database: 0,
-        command: lookup_logged(args).expect("this build has made it"),
-    });
 }
 
 /// Writes the record of a round. A refused one is repeated as a whole, which the shards take for a

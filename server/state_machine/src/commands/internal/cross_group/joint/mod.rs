@@ -29,8 +29,8 @@ use super::{CallRouter, GroupView, KeyScope};
 use crate::commands::redis::script::GivenAnswers;
 use crate::commands::reply_end::replace_reply;
 use crate::commands::{
-    Answers, CommandError, CommandRef, Counters, Keys, QUICK_STEPS, ScriptInput, Scripts,
-    StepBudget, WriteCaller, WriteContext,
+    ANONYMOUS_READER, Answers, CommandError, CommandRef, Counters, DeniedCalls, Keys, QUICK_STEPS,
+    ScriptInput, ScriptReads, Scripts, ShownCall, StepBudget, WriteCaller, WriteContext,
 };
 use crate::waiters::Waiters;
 use source::ShardSource;
@@ -48,6 +48,10 @@ pub struct JointSteps {
     pub steps: Vec<JointStep>,
     /// True if the output of the items must not be mixed.
     pub needs_items: bool,
+    /// True if the result is to have the calls that monitors see, which then stay out of the counters.
+    pub itemizes_calls: bool,
+    /// True if the result is to have the keys that the scripts have read.
+    pub lists_reads: bool,
 }
 
 /// A command, or one of a transaction.
@@ -79,6 +83,11 @@ pub struct JointResult {
     ends: Vec<usize>,
     /// One for each shard, in their order.
     pub shares: Vec<ShardCalls>,
+    pub denied: DeniedCalls,
+    /// See [`JointSteps::itemizes_calls`].
+    pub shown: Vec<ShownCall>,
+    /// See [`JointSteps::lists_reads`].
+    pub script_reads: ScriptReads,
 }
 
 /// What one shard has to log.
@@ -109,7 +118,12 @@ impl JointSteps {
         script: &ScriptInput<'_>,
         counters: &Counters,
     ) -> Option<JointResult> {
-        let first = shards.first()?;
+        let (first, calls) = (shards.first()?, &counters.calls);
+        calls.begin(if self.lists_reads {
+            ANONYMOUS_READER
+        } else {
+            0
+        });
         let mut sandbox = Sandbox::new(first.view.keyspace.empty_like(), Level::CURRENT);
         sandbox.scripts = self.scripts(shards)?;
         let scripts = self.steps.iter().filter(|it| it.command.runs_script());
@@ -140,6 +154,7 @@ impl JointSteps {
         let out = &mut Encoder::limited(&mut replies, self.protocol, &MAX_REPLY_BYTES);
         for (index, step) in self.steps.iter().enumerate() {
             source.has_successor.set(step.has_successor);
+            calls.begin_step(index);
             self.run_step(ctx, &router, index, out)?;
             spent_steps += budget.spent_steps() * u64::from(step.command.runs_script());
             if source.has_failed() || router.is_stopped() || spent_steps > MAX_SCRIPT_STEPS {
@@ -160,6 +175,9 @@ impl JointSteps {
             replies,
             ends,
             shares: source.take_shares(last),
+            shown: calls.take_shown(if self.itemizes_calls { 0 } else { usize::MAX }),
+            script_reads: calls.script_reads(),
+            denied: calls.end(),
         })
     }
 

@@ -34,6 +34,8 @@ fn run_jointly(fixture: &Fixture, lines: &[&str], counters: &Counters) -> Option
         requests: RequestBuf::default(),
         steps: Vec::new(),
         needs_items: true,
+        itemizes_calls: false,
+        lists_reads: false,
     };
     for line in lines {
         let index = with_args(line, |args| steps.requests.push(args.iter()));

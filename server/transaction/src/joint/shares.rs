@@ -1,0 +1,212 @@
+//! Divides a proposal among shards for a joint commit, and merges their replies.
+//!
+//! A shard's share of a MULTI stays a transaction, so that blocked clients see no state in between.
+
+use std::mem;
+use std::ops::Range;
+
+use bailiwick_frame::{Protocol, reply};
+use bailiwick_group::proposal::{Item, Proposal, ProposalOutcome, Transaction, TransactionStep};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::CommandError;
+
+use crate::fit::BatchFit;
+use crate::reply::{write_item, write_step};
+use crate::request::{RequestStep, TransactionRequest, steps_of};
+use crate::split::{PartReply, by_place, words_for};
+
+/// The items of a proposal as ordinary proposals for their groups, and how their replies fit together.
+#[derive(Default)]
+pub(crate) struct Shares {
+    /// One for each group. The caller takes them, and has them answered.
+    pub(crate) parts: Vec<Box<Proposal>>,
+    /// The groups of the parts.
+    groups: Vec<GroupId>,
+    /// In the order of their steps.
+    pieces: Vec<StepPiece>,
+    /// The keys of the steps that are divided, as indexes among their arguments.
+    keys: Vec<usize>,
+    /// The number of steps so far.
+    steps: usize,
+    /// The number of items so far.
+    items: usize,
+    /// The parts that have a share of the last item.
+    sharing: Vec<usize>,
+}
+
+/// What one group runs of a step.
+struct StepPiece {
+    step: usize,
+    part: usize,
+    /// Its place in [`Shares::keys`]; empty if it is the whole step.
+    keys: Range<usize>,
+}
+
+/// The replies of a part that are yet to be used.
+struct PartCursor<'a> {
+    outcome: &'a ProposalOutcome,
+    next_item: usize,
+    /// The rest of the replies to the steps of the item before that.
+    rest: &'a [u8],
+}
+
+impl Shares {
+    /// Divides a proposal that [fits](crate::fit()) as a whole, and has no central steps.
+    pub(crate) fn of(whole: &Proposal, fit: &BatchFit) -> Self {
+        let (mut shares, mut key_groups) = (Self::default(), fit.key_groups.iter().copied());
+        let mut keys = Vec::new();
+        shares.pieces.reserve(fit.steps);
+        for item in &whole.request.items {
+            shares.sharing.clear();
+            shares.items += 1;
+            for step in steps_of(&whole.request, item) {
+                keys.clear();
+                keys.extend(step.command.keys.indexes(step.args).zip(&mut key_groups));
+                shares.add_step(&mut keys, whole, item, step);
+                shares.steps += 1;
+            }
+        }
+        shares
+    }
+
+    fn add_step(
+        &mut self,
+        keys: &mut [(usize, GroupId)],
+        whole: &Proposal,
+        item: &Item,
+        step: RequestStep<'_>,
+    ) {
+        let count = keys.len();
+        for own in by_place(keys, |it| it.1) {
+            let (part, first) = (self.part_for(own[0].1, whole), self.keys.len());
+            if own.len() == count {
+                self.add_words(part, item, step, step.args.iter());
+            } else {
+                let words = words_for(&step.command, step.args, own.iter().map(|it| it.0));
+                self.add_words(part, item, step, words);
+                self.keys.extend(own.iter().map(|it| it.0));
+            }
+            self.pieces.push(StepPiece {
+                step: self.steps,
+                part,
+                keys: first..self.keys.len(),
+            });
+        }
+    }
+
+    fn part_for(&mut self, group: GroupId, whole: &Proposal) -> usize {
+        if let Some(part) = self.groups.iter().position(|it| *it == group) {
+            return part;
+        }
+        let (mut part, asked) = (Proposal::spare(whole.mailbox.clone(), 0), &whole.request);
+        let request = &mut part.request;
+        (request.target, request.protocol) = (group.into(), asked.protocol);
+        (request.author, request.client) = (asked.author, asked.client);
+        request.wants_ends = true;
+        self.parts.push(part);
+        self.groups.push(group);
+        self.groups.len() - 1
+    }
+
+    /// Adds a piece of a step to a part.
+    fn add_words<'w>(
+        &mut self,
+        part: usize,
+        item: &Item,
+        step: RequestStep<'_>,
+        words: impl Iterator<Item = &'w [u8]>,
+    ) {
+        let (asked, database, command) =
+            (&mut self.parts[part].request, step.database, step.command);
+        if matches!(item, Item::Command { .. }) {
+            asked.serials.push(self.items);
+            asked.items.push(Item::Command {
+                request: asked.requests.len(),
+                database,
+                command,
+            });
+            return asked.requests.push(&mut asked.buffer, words);
+        }
+        if !self.sharing.contains(&part) {
+            self.sharing.push(part);
+            asked.serials.push(self.items);
+            asked.items.push(Item::Transaction(Transaction::spare()));
+        }
+        if let Some(Item::Transaction(share)) = asked.items.last_mut() {
+            let request = share.arguments.push(words);
+            share.steps.push(TransactionStep::Command {
+                request,
+                database,
+                command,
+            });
+        }
+    }
+
+    /// Appends the confirmations and replies for all items of the proposal, from its answered parts.
+    pub(crate) fn merge(self, parts: Vec<Box<Proposal>>, whole: &mut Proposal) {
+        whole.outcome.involved = self.groups;
+        whole.outcome.involved.sort_unstable();
+        if !parts.iter().all(|it| has_run(it)) {
+            return whole.fail(&CommandError::UNCERTAIN);
+        }
+        let mut cursors = Vec::from_iter(parts.iter().map(|it| PartCursor::new(&it.outcome)));
+        let items = whole.request.items.len();
+        let request = TransactionRequest::of(&whole.request);
+        let (mut pieces, mut replies) = (self.pieces.into_iter().peekable(), Vec::new());
+        for span in &request.items {
+            write_item(&request, span, &mut whole.outcome, |step, out| {
+                replies.clear();
+                while let Some(StepPiece { part, keys, .. }) = pieces.next_if(|it| it.step == step)
+                {
+                    let reply = cursors[part].next_reply(span.item, request.protocol);
+                    let keys = self.keys[keys].to_vec();
+                    replies.push(PartReply { keys, reply });
+                }
+                write_step(request.steps[step], &replies, out)
+            });
+        }
+        whole.outcome.answered = items;
+        parts.into_iter().for_each(Proposal::recycle);
+    }
+}
+
+/// Whether a shard has answered all items of a part. Despite its vote it may not have, for example
+/// because of `skip-entries`, while the other shards have applied their parts.
+fn has_run(part: &Proposal) -> bool {
+    let outcome = &part.outcome;
+    !outcome.is_uncertain
+        && !outcome.is_discarded
+        && outcome.unserved.is_empty()
+        && outcome.ends.len() >= part.request.items.len()
+}
+
+impl<'a> PartCursor<'a> {
+    fn new(outcome: &'a ProposalOutcome) -> Self {
+        // The client is charged for the merged replies instead.
+        outcome.room.release();
+        Self {
+            outcome,
+            next_item: 0,
+            rest: &[],
+        }
+    }
+
+    /// Returns the reply to the next piece, which belongs to this item.
+    fn next_reply(&mut self, item: &Item, protocol: Protocol) -> &'a [u8] {
+        if self.rest.is_empty() {
+            let ProposalOutcome { replies, ends, .. } = self.outcome;
+            let start = self.next_item.checked_sub(1).map_or(0, |it| ends[it]);
+            self.rest = &replies[start..ends[self.next_item]];
+            self.next_item += 1;
+            if matches!(item, Item::Command { .. }) {
+                return mem::take(&mut self.rest);
+            }
+            let header_end = self.rest.iter().position(|it| *it == b'\n');
+            self.rest = &self.rest[header_end.map_or(0, |at| at + 1)..];
+        }
+        let len = reply::extent_at_any_depth(self.rest, protocol);
+        let (reply, rest) = self.rest.split_at(len.expect("a step has a reply"));
+        self.rest = rest;
+        reply
+    }
+}
