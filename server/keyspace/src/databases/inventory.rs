@@ -18,7 +18,7 @@ macro_rules! properties {
 fn the_keyspace_holds_every_property_except_tracking() {
     let mut held = properties!(Keyspace {
         partitions => [Expiry, FieldExpiries, ConsumerGroups, FeedPosition];
-        version, creations, swaps => [WatchVersion];
+        version, creations, swaps, removals => [WatchVersion];
         unwatched_edits => [ConsumerGroups];
         fence => [FencingCounter];
         awaited => [Waiters];

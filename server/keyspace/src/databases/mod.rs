@@ -19,6 +19,7 @@ mod inventory;
 mod partitions;
 mod patches;
 mod read_log;
+mod removals;
 mod renames;
 mod revisions;
 mod shadows;
@@ -31,7 +32,7 @@ mod undo;
 mod upkeep;
 mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 pub use read_log::ReadLog;
 pub use sorting::SORT_STEP_KEYS;
@@ -95,6 +96,8 @@ pub struct Keyspace {
     swaps: Vec<u32>,
     /// Counts of the changes that WATCH ignores, by slot; empty until there is one.
     unwatched_edits: Vec<u32>,
+    /// The latest removals, the oldest first; empty until a transaction pins its time.
+    removals: VecDeque<removals::Removal>,
     /// Values to be dropped later on another thread.
     garbage: Vec<Garbage>,
     /// Keys that blocked clients wait for.
@@ -147,6 +150,7 @@ impl Keyspace {
             creations: vec![0; CREATION_SLOTS].into(),
             swaps: Vec::new(),
             unwatched_edits: Vec::new(),
+            removals: VecDeque::new(),
             garbage: Vec::new(),
             awaited: Awaited::default(),
             read_log: ReadLog::default(),
@@ -274,6 +278,7 @@ impl Keyspace {
     pub fn take(&mut self, database: usize, key: &[u8]) -> Option<Entry> {
         let entry = self.change(database, key, |table| table.remove(key))??;
         self.awaited.note_change(database, key);
+        self.note_removal(Some(key));
         Some(entry)
     }
 
@@ -318,6 +323,7 @@ impl Keyspace {
                     self.partitions[slot].note(database, key);
                     self.taps.note(database, key);
                     self.awaited.note_change(database, key);
+                    self.note_removal(Some(key));
                 }
             }
         }
@@ -364,6 +370,7 @@ impl Keyspace {
         }
         self.ledger.note_flush();
         self.awaited.note_cleared();
+        self.note_removal(None);
     }
 
     /// Swaps two databases. No partition may be frozen, and WATCH must be notified before
@@ -382,6 +389,7 @@ impl Keyspace {
         self.totals.swap(first, second);
         self.taps.note_all();
         self.awaited.note_all();
+        self.note_removal(None);
         if let Some(undo) = &mut self.undo {
             undo.note_swapped(first, second);
         }

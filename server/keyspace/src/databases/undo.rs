@@ -67,6 +67,7 @@ struct Counters {
     fence: u64,
     /// Number of awaited keys that had been touched.
     awaited: usize,
+    removals: usize,
 }
 
 enum Step {
@@ -247,6 +248,7 @@ impl Keyspace {
             version: self.version,
             fence: self.fence,
             awaited: self.awaited.touched_len(),
+            removals: self.removals.len(),
         };
         let mut undo = self.spare_undo.take().unwrap_or_default();
         (undo.before, undo.outer) = (before, self.undo.take());
@@ -350,6 +352,7 @@ impl Keyspace {
         self.version = undo.before.version;
         self.fence = undo.before.fence;
         self.awaited.forget_touched(undo.before.awaited);
+        self.removals.truncate(undo.before.removals);
     }
 
     /// Records the current entry of `key`, unless it was recorded since the undo was opened.

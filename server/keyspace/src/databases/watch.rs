@@ -57,7 +57,11 @@ impl Keyspace {
     /// around, so this can also hold for an entry that is four billion writes older.
     #[must_use]
     pub fn is_written_after(&self, entry: &Entry, last_write: u32) -> bool {
-        self.version.wrapping_sub(entry.version()) < self.version.wrapping_sub(last_write)
+        self.is_stamp_after(entry.version(), last_write)
+    }
+
+    pub(super) fn is_stamp_after(&self, version: u32, last_write: u32) -> bool {
+        self.version.wrapping_sub(version) < self.version.wrapping_sub(last_write)
     }
 
     /// Returns the counters that a checkpoint must contain so that WATCH has the same result on
@@ -162,6 +166,7 @@ impl Keyspace {
     pub fn note_transient(&mut self, database: usize, key: &[u8]) {
         let version = self.stamp(0).version;
         self.note_creation(database, key, version);
+        self.note_removal(Some(key));
     }
 
     /// Records that the write with this version has created a key.

@@ -9,7 +9,7 @@
 //!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
 //!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting]
 //!         | [TRANSACTIONS u8 | locks and decisions] | [SWAPS u8 | count u32 of each database]
-//!         | [UNWATCHED_EDITS u8 | count u32 of each slot]
+//!         | [UNWATCHED_EDITS u8 | count u32 of each slot] | [REMOVALS u8 | (stamp u32 | hash u32)*]
 //!         | (FROZEN_POLICIES u8 | prefix | version u64 | policies)*
 //!         | [CLOCK_OFFSET u8 | milliseconds i64]
 //!         | [STAGE_ID u8 | id u64] | mark of a full prefix* | record* | staged* | prepared*
@@ -91,6 +91,9 @@ const SWAPS: u8 = 0x6e;
 /// begins with it.
 const UNWATCHED_EDITS: u8 = 0x63;
 
+/// First byte of the item with the latest removals, from level 9. No record begins with it.
+const REMOVALS: u8 = 0x52;
+
 /// First byte of an item with the policies under which a prefix was frozen, from level 8. No record
 /// begins with it.
 const FROZEN_POLICIES: u8 = 0x54;
@@ -147,6 +150,7 @@ pub struct FrozenState {
     partitions: Vec<u8>,
     swaps: Vec<u8>,
     unwatched_edits: Vec<u8>,
+    removals: Vec<u8>,
     tables: FrozenKeyspace,
     pages: Option<Arc<dyn PageStore>>,
 }
@@ -184,6 +188,7 @@ impl FrozenState {
             partitions: state.keyspace.encode_partitions(),
             swaps: state.keyspace.encode_swaps(),
             unwatched_edits: state.keyspace.encode_unwatched_edits(),
+            removals: state.keyspace.encode_removals(),
             tables: state.keyspace.freeze(),
             pages: state
                 .tier
@@ -278,13 +283,15 @@ impl FrozenState {
             out.push(TRANSACTIONS);
             put_bytes(&mut out, &self.authority.transactions.encode());
         }
-        if !self.swaps.is_empty() {
-            out.push(SWAPS);
-            put_bytes(&mut out, &self.swaps);
-        }
-        if !self.unwatched_edits.is_empty() {
-            out.push(UNWATCHED_EDITS);
-            put_bytes(&mut out, &self.unwatched_edits);
+        for (kind, bytes) in [
+            (SWAPS, &self.swaps),
+            (UNWATCHED_EDITS, &self.unwatched_edits),
+            (REMOVALS, &self.removals),
+        ] {
+            if !bytes.is_empty() {
+                out.push(kind);
+                put_bytes(&mut out, bytes);
+            }
         }
         for (name, policies) in &self.authority.frozen_policies {
             out.push(FROZEN_POLICIES);
@@ -781,14 +788,12 @@ fn read_record(
         keyspace.ledger.mark(prefix, Some(mark));
         return Ok(());
     }
-    if rest.first() == Some(&SWAPS) {
-        let [_] = take(rest)?;
-        let is_fit = keyspace.restore_swaps(take_bytes(rest)?);
-        return is_fit.then_some(()).ok_or(Stop::Malformed);
-    }
-    if rest.first() == Some(&UNWATCHED_EDITS) {
-        let [_] = take(rest)?;
-        let is_fit = keyspace.restore_unwatched_edits(take_bytes(rest)?);
+    if let Some(&(SWAPS | UNWATCHED_EDITS | REMOVALS)) = rest.first() {
+        let is_fit = match (take(rest)?, take_bytes(rest)?) {
+            ([SWAPS], bytes) => keyspace.restore_swaps(bytes),
+            ([UNWATCHED_EDITS], bytes) => keyspace.restore_unwatched_edits(bytes),
+            (_, bytes) => keyspace.restore_removals(bytes),
+        };
         return is_fit.then_some(()).ok_or(Stop::Malformed);
     }
     if rest.first() == Some(&FROZEN_POLICIES) {

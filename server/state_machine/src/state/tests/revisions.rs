@@ -123,3 +123,16 @@ fn checkpoints_of_level_7_get_no_counts() {
         .for_each(|(_, line)| run(state, line));
     assert!(state.keyspace.encode_unwatched_edits().is_empty());
 }
+
+#[test]
+fn checkpoints_have_the_removals_since_a_hold_from_level_9() {
+    for (level, is_removed) in [(Level::V8, None), (Level::V9, Some(true))] {
+        let state = &mut group(level);
+        send_part(state, "_HOLD", "s", "");
+        let pinned = state.keyspace.last_write();
+        run(state, "DEL n");
+        let copy = restored(state).keyspace;
+        assert_eq!(copy.removed_after(pinned)(b"n"), is_removed);
+        assert_eq!(copy.last_write() == pinned, is_removed.is_none());
+    }
+}

@@ -14,7 +14,7 @@ use super::part::ParsedPart;
 use super::scope::Deviation;
 use super::scratch::Scratch;
 use super::{batch, report_missing, reserved_until_ms};
-use crate::commands::{CommandError, CountersMark, WriteContext};
+use crate::commands::{CommandError, CountersMark, ReadContext, WriteContext};
 
 /// Maximum number of runs in one entry. Each may take as long as a script can.
 const MAX_RUNS: usize = 8;
@@ -84,23 +84,10 @@ pub(super) fn run_decisive(
                     .map(|()| None);
             }
         }
-        let (authority, known) = (&mut *ctx.authority, found.len());
-        let is_free = |key: &[u8]| {
-            // Readers have to be told of a FRESH key before the entry that changes it.
-            authority.place(key) == Place::Here
-                && !authority.policies().is_fresh(key)
-                && authority.homeless(key).is_none()
-                && (authority.transactions.conflict(once(key), priority, false)).is_none()
-                && !part.is_written_after_pin(
-                    once(key),
-                    &authority.transactions,
-                    ctx.keyspace,
-                    ctx.now_ms,
-                )
-        };
-        found.extend(missing.iter().filter(|key| is_free(key)).cloned());
+        let known = found.len();
+        found.extend(free_keys(&ctx.reader(), part, &missing));
         if ctx.level.has(Feature::TRANSACTION_CALLS) {
-            (authority.transactions).overtake(found.iter().map(|key| &**key), priority);
+            (ctx.authority.transactions).overtake(found.iter().map(|key| &**key), priority);
         }
         // A further run could only find more keys, and a rehearsal does that outside the log.
         let is_futile = found.len() - known < missing.len()
@@ -114,4 +101,23 @@ pub(super) fn run_decisive(
             return report_missing(part, &missing, start, out).map(|()| None);
         }
     }
+}
+
+/// Those of the missing keys that the group can add to the next run.
+fn free_keys(
+    ctx: &ReadContext<'_>,
+    part: &ParsedPart<'_>,
+    missing: &BTreeSet<Box<[u8]>>,
+) -> Vec<Box<[u8]>> {
+    let (authority, priority) = (ctx.authority, part.head.priority);
+    let is_written_after_pin = part.written_after_pin(ctx);
+    let is_free = |key: &[u8]| {
+        // Readers have to be told of a FRESH key before the entry that changes it.
+        authority.place(key) == Place::Here
+            && !authority.policies().is_fresh(key)
+            && authority.homeless(key).is_none()
+            && (authority.transactions.conflict(once(key), priority, false)).is_none()
+            && !is_written_after_pin(key)
+    };
+    missing.iter().filter(|key| is_free(key)).cloned().collect()
 }

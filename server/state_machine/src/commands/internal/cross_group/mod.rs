@@ -382,11 +382,11 @@ fn obstacle<'a>(
         return Ok(Some(PartReport::Conflict(key)));
     }
     // The hold may have lapsed, yielded to an older transaction, or lacked a key.
-    if part.is_written_after_pin(part.keys.iter(), transactions, ctx.keyspace, ctx.now_ms) {
+    if part.keys.iter().any(part.written_after_pin(&ctx.reader())) {
         return Ok(Some(PartReport::Aborted));
     }
     if ctx.level.has(Feature::TRANSACTION_CALLS) {
-        transactions.overtake(part.keys.iter(), priority);
+        (ctx.authority.transactions).overtake(part.keys.iter(), priority);
     }
     if part.lacks_shift(&ctx.reader()) {
         return Ok(Some(PartReport::UnknownDelay(ctx.now_ms)));
@@ -659,6 +659,9 @@ fn hold(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         transactions.reserve(part.keys.iter(), priority, true, until_ms);
         if part.head.whole_group.is_some() {
             transactions.reserve_whole_group(priority, true, until_ms);
+        }
+        if ctx.level.has(Feature::TIME_FLOORS) {
+            ctx.keyspace.record_removals();
         }
         let pin = TimePin {
             steady_ms: ctx.now_ms,

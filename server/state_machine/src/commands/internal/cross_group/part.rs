@@ -5,7 +5,7 @@ use std::ops::Range;
 use bailiwick_authority::record::put_record_within;
 use bailiwick_authority::transactions::{
     BatchMarks, KeyCall, KeyWrite, Loan, LoanClock, MANY_KEYS, PartCalls, PartReport,
-    TransactionPart, Transactions, WriteSet, max_loan_bytes,
+    TransactionPart, WriteSet, max_loan_bytes,
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{Feature, Level};
@@ -237,21 +237,29 @@ impl<'a> ParsedPart<'a> {
         watched.any(|(database, key, state)| keyspace.watch_state(*database, key, now_ms) != *state)
     }
 
-    /// Whether a script would see one of these keys with a write that is later than its pinned `TIME`.
-    /// Feeds and the expiry of fields do not count under a hold, which cannot keep them away.
-    pub(super) fn is_written_after_pin<'n>(
-        &self,
-        keys: impl Iterator<Item = &'n [u8]> + Clone,
-        transactions: &Transactions,
-        keyspace: &Keyspace,
-        now_ms: i64,
-    ) -> bool {
+    /// Returns a test of whether a script would see a key with a write that is later than its pinned
+    /// `TIME`. Feeds and the expiry of fields do not count under a hold, which cannot keep them away.
+    pub(super) fn written_after_pin(&self, ctx: &ReadContext<'_>) -> impl Fn(&[u8]) -> bool {
         let calls = self.head.calls.as_ref().filter(|it| it.reads_time);
-        calls.and_then(|it| it.pin).is_some_and(|pin| {
-            let unheld = keys.filter(|key| !transactions.is_hold_intact(key, self.head.priority));
-            self.entries(unheld, keyspace, now_ms)
-                .any(|(_, entry)| keyspace.is_written_after(entry, pin.last_write))
-        })
+        let pin = calls.and_then(|it| it.pin);
+        let (keyspace, sees_absences) = (ctx.keyspace, ctx.level.has(Feature::TIME_FLOORS));
+        let removed =
+            (pin.filter(|_| sees_absences)).map(|it| keyspace.removed_after(it.last_write));
+        // A key that has expired is absent, too, but still has its stamp.
+        let now_ms = if sees_absences { i64::MIN } else { ctx.now_ms };
+        move |key| {
+            let is_held = || (ctx.authority.transactions).is_hold_intact(key, self.head.priority);
+            pin.filter(|_| !is_held()).is_some_and(|pin| {
+                let mut entries = self
+                    .entries(std::iter::once(key), keyspace, now_ms)
+                    .peekable();
+                let is_absent = entries.peek().is_none();
+                entries.any(|(_, entry)| keyspace.is_written_after(entry, pin.last_write))
+                    || removed
+                        .as_ref()
+                        .is_some_and(|it| it(key).unwrap_or(is_absent))
+            })
+        }
     }
 
     /// The entries of these keys in the databases that the transaction may use.

@@ -6,6 +6,7 @@ use bailiwick_authority::transactions::{
     BatchMarks, CallList, Loan, PartCalls, PartReport, TransactionPart, Transactions,
 };
 use bailiwick_frame::{ReplyRef, reply};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::Fullness;
 
 use super::*;
@@ -330,8 +331,9 @@ enum HoldFate {
 }
 
 /// Holds the keys at hand, runs `between`, and then decides a script at the pinned time.
-fn decide_at_pin(fate: HoldFate, between: &str, reads_time: bool) -> String {
+fn decide_at_pin(level: Level, fate: HoldFate, between: &str, reads_time: bool) -> String {
     let fixture = &mut filled(&["h", "o"], Protocol::Resp2);
+    fixture.level = level;
     let (older, mut part) = (TransactionPart::default(), TransactionPart::default());
     part.priority.since_us += 1;
     let (_, held) = send_part(fixture, "_HOLD", &part, AT_HAND, &[]);
@@ -351,7 +353,9 @@ fn decide_at_pin(fate: HoldFate, between: &str, reads_time: bool) -> String {
     fixture.authority.transactions.take_unlocked();
     // Like a feed, this write does not wait for holds.
     let transactions = std::mem::take(&mut fixture.authority.transactions).encode();
-    run(fixture, between);
+    for line in between.split(';') {
+        run(fixture, line);
+    }
     fixture.authority.transactions = Transactions::decode(&transactions, 0, 1).unwrap();
     if matches!(fate, HoldFate::Renewed) {
         send_part(fixture, "_HOLD", &part, AT_HAND, &[]);
@@ -378,10 +382,34 @@ fn a_script_sees_no_write_that_follows_its_pinned_time() {
         (HoldFate::Intact, "SET on 2", true, "Missing"),
         (HoldFate::Intact, "GET hv", false, "Mismatch"),
     ] {
-        let decided = decide_at_pin(fate, between, reads_time);
+        let decided = decide_at_pin(Level::CURRENT, fate, between, reads_time);
         assert!(
             decided.starts_with(report),
             "{fate:?}, {between}: {decided}"
         );
+    }
+}
+
+#[test]
+fn a_script_sees_no_removal_that_follows_its_pinned_time() {
+    for (fate, between, report) in [
+        (HoldFate::Lapsed, "DEL hv", "Aborted"),
+        (HoldFate::Lapsed, "SET hn 2;DEL hn", "Aborted"),
+        (HoldFate::Lapsed, "RENAME hv ov", "Aborted"),
+        (HoldFate::Lapsed, "FLUSHALL", "Aborted"),
+        (HoldFate::Lapsed, "SWAPDB 0 1", "Aborted"),
+        (HoldFate::Lapsed, "DEL ov", "Committed"),
+        (HoldFate::Renewed, "DEL hv", "Aborted"),
+        (HoldFate::Overtaken, "DEL hv", "Aborted"),
+        (HoldFate::Intact, "DEL hv", "Committed"),
+        (HoldFate::Intact, "SET on 2;DEL on", "Missing"),
+    ] {
+        for (level, report) in [(Level::V9, report), (Level::V8, "Committed")] {
+            let decided = decide_at_pin(level, fate, between, true);
+            assert!(
+                decided.starts_with(report),
+                "{level}, {fate:?}, {between}: {decided}"
+            );
+        }
     }
 }
