@@ -96,6 +96,12 @@ impl Forecast {
         all
     }
 
+    /// Whether it has pins, but not for all groups. Without one, a group cannot tell which keys were
+    /// written after the pinned time.
+    fn lacks_pin(&self, plan: &TransactionPlan<'_>) -> bool {
+        !self.pins.is_empty() && (plan.assignments()).any(|it| !self.pins.contains_key(&it.group))
+    }
+
     fn fits(&self, plan: &TransactionPlan<'_>) -> bool {
         let is_planned = |(group, list): (&GroupId, &CallList)| {
             plan.callable.as_ref().is_none_or(|it| it.contains(group))
@@ -156,7 +162,9 @@ impl Predictor {
     pub(super) fn needs_rehearsal(&self, plan: &TransactionPlan<'_>) -> bool {
         let would_travel = |key: &PlannedKey<'_>| key.is_large && key.group != plan.decider.group;
         match (&self.forecast, self.stage) {
-            (Some(forecast), _) => !forecast.fits(plan),
+            (Some(forecast), _) => {
+                !forecast.fits(plan) || self.reads_time && forecast.lacks_pin(plan)
+            }
             (None, PredictionStage::Direct) => {
                 self.lists || plan.table.keys.iter().any(would_travel)
             }
