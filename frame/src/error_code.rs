@@ -195,6 +195,7 @@ pub enum KnownError {
     LeaderTooOld,
     /// A group cannot parse an internal command, or does not know one of its steps.
     MalformedInternal,
+    NotInteger,
     /// A group has refused a request for its size, or for the number of keys that it changes.
     TooLargeToCommit,
     /// The error already says that an upgrade must be finished.
@@ -245,6 +246,7 @@ impl KnownError {
             Self::UnknownGroup => text.starts_with("ERR unknown group"),
             Self::LeaderTooOld => text.contains("the leader of the group cannot run this"),
             Self::MalformedInternal => text == "ERR malformed argument of an internal command",
+            Self::NotInteger => text == "ERR value is not an integer or out of range",
             Self::TooLargeToCommit => {
                 text == "ERR the request is too large for the log"
                     || text == "ERR the transaction changes too many keys; nothing was done"

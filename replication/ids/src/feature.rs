@@ -282,7 +282,8 @@ impl Feature {
     pub const CREATION_AND_REMOVAL_EVENTS: Self = Self(Level::V9);
     /// A locked key or field does not expire until the verdict of its transaction is applied.
     pub const LOCKS_DEFER_EXPIRY: Self = Self(Level::V9);
-    /// Loans and verdicts carry the time that scripts have read, and `XADD *` does not fall behind it.
+    /// Loans, verdicts and moves carry the time that scripts have read, and `XADD *` does not fall
+    /// behind it. A pinned time does not precede the removal of a key.
     pub const TIME_FLOORS: Self = Self(Level::V9);
     /// A decider commits only verdicts for which there is room in memory and on the participants' disks.
     pub const VERDICT_ROOM: Self = Self(Level::V9);

@@ -33,7 +33,7 @@
 use std::collections::VecDeque;
 
 use bailiwick_authority::authority::{Delegations, Phase};
-use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_cluster::routing::internal_request::{Failure, Reply};
 use bailiwick_frame::{ErrorCode, KnownError};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::prefix_of;
@@ -71,6 +71,8 @@ pub struct Source {
     /// The destination and its epoch; set at the first look.
     target: Option<HandoffTarget>,
     shift: TimeShift,
+    /// False once a destination below level 9 has refused the time floor.
+    sends_floor: bool,
     attempt: u64,
     stage: Stage,
     neighbors: Option<NeighborCheck>,
@@ -152,6 +154,7 @@ impl Source {
             is_one_message: false,
             target: None,
             shift: TimeShift::ZERO,
+            sends_floor: true,
             attempt: 0,
             stage: Stage::Looking,
             neighbors: None,
@@ -315,6 +318,13 @@ impl Source {
                 self.copy(state)
             }
             Stage::Checking | Stage::Rechecking => self.check(state, phase, answer),
+            Stage::Committing if self.sends_floor && refuses_floor(answer) => {
+                self.sends_floor = false;
+                match self.is_one_message {
+                    true => self.send_whole(state, phase),
+                    false => self.finish(state, phase),
+                }
+            }
             _ if answer.is_err() => self.abort(stage, answer),
             Stage::Marking => {
                 self.attempt = attempt_number(state.applied.0, self.node);
@@ -532,10 +542,15 @@ impl Source {
     }
 
     /// Adds what the keys of the frozen prefix share with other keys of the group: the fencing
-    /// counter, the stage id, the feeds, and the marks of full prefixes.
+    /// counter, the time floor, the stage id, the feeds, and the marks of full prefixes.
     fn with_shared_state(&self, order: Order, state: &State) -> Order {
         let (keyspace, head) = (&state.keyspace, prefix_of(&self.prefix));
-        let order = order.number(keyspace.fence()).number(keyspace.stage_id());
+        let (fence, floor) = (keyspace.fence(), state.view(state.time_ms).time_floor());
+        let order = match self.sends_floor && state.level.has(Feature::TIME_FLOORS) {
+            true => order.bytes(format!("{fence}@{}", floor.0).into_bytes()),
+            false => order.number(fence),
+        };
+        let order = order.number(keyspace.stage_id());
         if state.level.lacks(Feature::GUARDED_HANDOFFS) {
             return order;
         }
@@ -629,6 +644,11 @@ fn leaving(state: &State, prefix: &[u8]) -> Option<(HandoffTarget, Phase)> {
             Some((HandoffTarget { to, epoch }, owned.phase))
         }
     }
+}
+
+/// Whether a commit has failed because its destination expects nothing behind the fencing counter.
+fn refuses_floor(answer: &Answer) -> bool {
+    matches!(answer, Err(Failure::Refused(it)) if KnownError::NotInteger.matches(it))
 }
 
 /// Whether a key of the prefix is locked by a transaction whose decider does not answer.

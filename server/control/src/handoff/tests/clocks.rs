@@ -9,29 +9,30 @@ use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::ScriptInput;
 use bailiwick_state_machine::state::{EntryHead, State, execute_single};
 
-use super::world::begun;
+use super::world::{begun, begun_at};
 use crate::handoff::clocks::measure;
 use crate::handoff::{Convoy, End, PrefixBatch, Source, Step, TokenFloor};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Runs a command at the time of the state, and returns its reply.
+/// Runs a command at the time and level of the state, and returns its reply.
 fn execute<'a>(state: &mut State, words: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let head = EntryHead {
-        level: Level::CURRENT,
+        level: state.level,
         time_ms: state.time_ms,
         seed: 5,
     };
     let request = RequestBuf::of(words);
-    let (outcome, reply) = execute_single(state, head, ScriptInput::NONE, Protocol::Resp2, |it| {
+    let (_, reply) = execute_single(state, head, ScriptInput::NONE, Protocol::Resp2, |it| {
         it.command(0, request.get(0));
     });
-    outcome.unwrap();
     reply
 }
 
 fn run(state: &mut State, line: &str) -> String {
-    String::from_utf8(execute(state, line.split(' ').map(str::as_bytes))).unwrap()
+    let reply = String::from_utf8(execute(state, line.split(' ').map(str::as_bytes))).unwrap();
+    assert!(!reply.starts_with('-'), "{line}: {reply}");
+    reply
 }
 
 fn fill(state: &mut State) {
@@ -71,17 +72,8 @@ fn durations(state: &mut State) -> [String; 8] {
     replies.map(|line| run(state, line))
 }
 
-/// Moves a prefix in chunks of this size, or else in a batch.
-fn check_move(leads_ms: [i64; 2], chunk_bytes: Option<usize>) {
-    let aged = || {
-        let mut state = begun(GroupId(0));
-        state.time_ms += leads_ms[0];
-        fill(&mut state);
-        state.time_ms += 60_000;
-        state
-    };
-    let mut groups = [aged(), begun(GroupId(1))];
-    groups[1].time_ms += leads_ms[1];
+/// Moves `a:` to the second group in chunks of this size, or else in a batch.
+fn move_prefix(groups: &mut [State; 2], chunk_bytes: Option<usize>) {
     run(&mut groups[0], "_MOVE a: 1");
 
     let own_clock = (groups[0].time_ms, ClockOffset::ZERO);
@@ -112,6 +104,19 @@ fn check_move(leads_ms: [i64; 2], chunk_bytes: Option<usize>) {
     };
     assert_eq!(last, Step::End(End::Done));
     groups[1].check_invariants();
+}
+
+fn check_move(leads_ms: [i64; 2], chunk_bytes: Option<usize>) {
+    let aged = || {
+        let mut state = begun(GroupId(0));
+        state.time_ms += leads_ms[0];
+        fill(&mut state);
+        state.time_ms += 60_000;
+        state
+    };
+    let mut groups = [aged(), begun(GroupId(1))];
+    groups[1].time_ms += leads_ms[1];
+    move_prefix(&mut groups, chunk_bytes);
     assert_eq!(
         durations(&mut groups[1]),
         durations(&mut aged()),
@@ -129,6 +134,38 @@ fn lifetimes_and_idle_times_survive_records_patches_and_batches() {
     for leads_ms in [[0, HOUR_MS], [HOUR_MS, 0], [0, 300_000 * HOUR_MS]] {
         for chunk_bytes in [Some(1 << 20), Some(200), None] {
             check_move(leads_ms, chunk_bytes);
+        }
+    }
+}
+
+/// Runs a script on a key, and returns its time in microseconds.
+fn told_us(state: &mut State) -> i64 {
+    let line =
+        "EVAL local\tt=redis.call('time');redis.call('incr',KEYS[1]);return(t[1]*1e6+t[2]) 1 a:k";
+    run(state, line)[1..].trim_end().parse().unwrap()
+}
+
+#[test]
+fn time_follows_a_moving_key_unless_a_clock_is_wrong_or_a_level_too_low() {
+    for (lead_ms, levels, follows) in [
+        (400, [Level::V9, Level::V9], true),
+        (HOUR_MS, [Level::V9, Level::V9], false),
+        (400, [Level::V9, Level::V8], false),
+        (400, [Level::V8, Level::V9], false),
+        (400, [Level::V8, Level::V8], false),
+    ] {
+        for chunk_bytes in [Some(200), None] {
+            let mut groups = [0, 1].map(|it| begun_at(GroupId(it), levels[it as usize]));
+            groups[0].time_ms += lead_ms;
+            run(&mut groups[0], "_DELEGATE a: 0");
+            let before_us = told_us(&mut groups[0]);
+            move_prefix(&mut groups, chunk_bytes);
+            let (after_us, case) = (told_us(&mut groups[1]), (lead_ms, levels, chunk_bytes));
+            match follows {
+                true => assert_eq!(after_us, before_us + 1, "{case:?}"),
+                false => assert_eq!(after_us / 1000, groups[1].time_ms, "{case:?}"),
+            }
+            assert_eq!(run(&mut groups[1], "GET a:k"), "$1\r\n2\r\n");
         }
     }
 }

@@ -552,7 +552,7 @@ pub fn begun(group: GroupId) -> State {
     begun_at(group, Level::CURRENT)
 }
 
-fn begun_at(group: GroupId, level: Level) -> State {
+pub fn begun_at(group: GroupId, level: Level) -> State {
     let mut state = State::empty();
     let _ = execute(&mut state, level, |entry| entry.genesis(2, 9, group));
     state

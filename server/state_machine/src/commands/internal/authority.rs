@@ -24,20 +24,24 @@
 //! of slots, with `delegations` after `digest`. In `_RECLAIM`, an empty string as `delegations`
 //! means that the group keeps its own; it refuses if it no longer has the prefix.
 //!
+//! From level 9, `fence` may be followed by `@` and the source's [`TimeFloor`].
+//!
 //! `_GROUP` returns the group's number. From level 8, `_ARRIVE` returns GUARDED, because the commit
 //! will refuse outdated neighbors. All others return OK. Refusals are those of [`Refusal`].
 
 use bailiwick_authority::authority::is_child_epoch;
 use bailiwick_authority::authority::{Delegations, Effect, Phase, Place, Refusal};
 use bailiwick_authority::record::{DecodedChunk, ImportRules};
+use bailiwick_authority::transactions::TimeFloor;
 use bailiwick_frame::RequestBuf;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::Member;
-use bailiwick_ids::{Feature, GroupId, NodeId};
+use bailiwick_ids::{Feature, GroupId, Level, NodeId};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_keyspace::{Fullness, Keyspace, Layout, SlotRange, Visibility};
 
+use super::cross_group::raise_floor;
 use super::spread::{self, drop_staged};
 use crate::commands::effects::MoveAttempt;
 use crate::commands::flags::{INTERNAL, KEEPS_KEYS, LEVEL_6, LEVEL_7, OWNERSHIP, UNSYNCED, WRITE};
@@ -276,10 +280,7 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let (epoch, attempt) = (number(args, 2)?, number(args, 3)?);
     let sums = (number(args, 4)?, number(args, 5)?);
     let delegations = Delegations::decode(args.arg(6)).map_err(|_| MALFORMED)?;
-    let fence = match args.len() {
-        ..=7 => 0,
-        _ => number(args, 7)?,
-    };
+    let (fence, floor) = fence_and_floor(args.get(7).unwrap_or(b"0"), ctx.level)?;
     let stage_id = args.get(8).map_or(Ok(0), |_| number(args, 8))?;
     // The source may have applied a flush and taken writes since, which this group's flush would hit.
     let domain = ctx.authority.domain(args.arg(1));
@@ -312,8 +313,23 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     }
     ctx.keyspace.raise_stage_id(stage_id);
     ctx.keyspace.raise_fence(fence);
+    if let Some(floor) = floor {
+        raise_floor(ctx, floor);
+    }
     mark_full(ctx, args.iter().skip(10));
     carry_out(ctx, args, effect, out)
+}
+
+/// Parses `fence[@floor]`. Below level 9, every build refuses a floor here, whereas it would take a
+/// further argument for a full prefix.
+fn fence_and_floor(arg: &[u8], level: Level) -> Result<(u64, Option<TimeFloor>), CommandError> {
+    match arg.iter().position(|&byte| byte == b'@') {
+        Some(at) if level.has(Feature::TIME_FLOORS) => {
+            let floor = TimeFloor(parse_number(&arg[at + 1..])?);
+            Ok((parse_number(&arg[..at])?, Some(floor)))
+        }
+        _ => Ok((parse_number(arg)?, None)),
+    }
 }
 
 /// Keeps arriving prefixes full until this group has counted their keys.

@@ -50,9 +50,10 @@ const _: fn(State, Record<'_>, WriteSet) = |state, record, write_set| {
         waiters: _,
         // A locked key is not transferred, and every group has the rules of all prefixes.
         authority: _,
+        // Has the time floor of all keys, which goes along with loans, verdicts and moves.
+        scripts: _,
         // The rest is not about single keys.
         upstream: _,
-        scripts: _,
         users: _,
         settings: _,
         nodes: _,

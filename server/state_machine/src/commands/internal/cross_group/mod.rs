@@ -62,6 +62,7 @@ pub use reply_estimate::reply_extent;
 pub(crate) use router::CallRouter;
 pub(crate) use scope::finds_keys_to_read;
 pub use scope::{KeyScope, finds_keys};
+pub(crate) use time::raise_floor;
 pub use whole_group::needs_whole_groups;
 
 use super::authority::{MALFORMED, group_at};

@@ -7,6 +7,12 @@ use super::GroupView;
 use crate::commands::{ReadContext, WriteContext};
 
 impl GroupView<'_> {
+    /// The floor that goes along with keys that leave this group.
+    #[must_use]
+    pub fn time_floor(&self) -> TimeFloor {
+        self.time().floor()
+    }
+
     pub(super) fn time(&self) -> GroupTime {
         GroupTime {
             steady_ms: self.now_ms,
@@ -32,7 +38,7 @@ pub(super) fn own_floor(ctx: &ReadContext<'_>) -> Option<TimeFloor> {
 }
 
 /// Lets the group's later scripts follow the floor of another group.
-pub(super) fn raise_floor(ctx: &mut WriteContext<'_>, floor: TimeFloor) {
+pub(crate) fn raise_floor(ctx: &mut WriteContext<'_>, floor: TimeFloor) {
     if ctx.level.has(Feature::TIME_FLOORS) {
         keep_told(ctx, time_of(&ctx.reader()).told_after(floor));
     }
