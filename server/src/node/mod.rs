@@ -51,7 +51,7 @@ use bailiwick_group::attention::{Attention, Condition};
 use bailiwick_group::group::profiler::Profiler;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls, ShownCall};
-use bailiwick_transaction::{Lanes, Optimizations, ScriptHints};
+use bailiwick_transaction::{Lanes, Optimization, Optimizations, ScriptHints};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -89,6 +89,11 @@ use topology::SlotCache;
 
 /// The optimizations of transactions that this process uses, if a test has switched some off.
 pub static OPTIMIZATIONS: OnceLock<Optimizations> = OnceLock::new();
+
+/// Whether this process uses an optimization of transactions.
+pub(crate) fn uses(optimization: Optimization) -> bool {
+    OPTIMIZATIONS.get().is_none_or(|it| it.has(optimization))
+}
 
 /// Duration in microseconds above which a command is not fast, on a machine that can keep up.
 const FAST_US: i64 = 1000;

@@ -5,7 +5,9 @@
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
-use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, Payoff};
+use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, Optimization, Payoff};
+
+use crate::node::uses;
 
 /// Number of proposals whose reads are logged after one has met a lock.
 const WARY_PROPOSALS: u16 = 256;
@@ -91,6 +93,7 @@ impl Resumption {
     /// Whether a pipeline that fits such a batch should join it.
     pub(crate) fn is_batch_worthwhile(&mut self, fit: &BatchFit) -> bool {
         fit.scripts == 0
+            || !uses(Optimization::ShortScriptsApart)
             || !(2..=SHORT_PIPELINE_ITEMS).contains(&fit.items)
             || self.short_script_payoff.is_worth_trying()
     }
@@ -103,7 +106,10 @@ impl Resumption {
             self.unbatched_until = returned + self.unbatched_stretch;
             self.unbatched_stretch *= NARROWING;
         }
-        if proposal.request.runs_script && script_nanos > SLOW_SCRIPT_NS {
+        if proposal.request.runs_script
+            && script_nanos > SLOW_SCRIPT_NS
+            && uses(Optimization::SlowScriptsApart)
+        {
             self.slow_script_proposals = SLOW_SCRIPT_PROPOSALS;
         }
     }

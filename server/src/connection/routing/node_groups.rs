@@ -31,8 +31,8 @@ use super::reroute::deadline;
 use super::{rehearsals, silent_groups};
 use crate::connection::reads::Reads;
 use crate::connection::scripts::{confirm_libraries, supply_script};
-use crate::node::OPTIMIZATIONS;
 use crate::node::shared_turns::SharedTurn;
+use crate::node::uses;
 use crate::worker::Worker;
 
 /// Numbers the attempts of this process, from 1 on.
@@ -217,7 +217,7 @@ impl GroupAccess for NodeGroups {
     }
 
     fn uses(&self, optimization: Optimization) -> bool {
-        OPTIMIZATIONS.get().is_none_or(|it| it.has(optimization))
+        uses(optimization)
     }
 
     async fn take_census(

@@ -9,6 +9,7 @@ use bailiwick_group::proposal::Proposal;
 use super::NodeAccess;
 use super::submission::{JointWork, Report, Submission};
 use crate::joint::{Round, RoundWork, steps};
+use crate::optimization::Optimization;
 use crate::waits::unless;
 
 /// Time after which a round no longer keeps the lanes waiting.
@@ -19,7 +20,8 @@ const LONGEST_ROUND: Duration = Duration::from_millis(100);
 pub(super) async fn commit(node: &impl NodeAccess, batch: &mut Vec<Submission>) {
     let shows_order = node.shows_order();
     let has_steps = batch.iter().any(|it| matches!(it.joint, JointWork::Steps));
-    if !has_steps || node.lanes().steps_payoff.lock().is_worth_trying() {
+    let may_skip = has_steps && node.uses(Optimization::RarerSteps);
+    if !may_skip || node.lanes().steps_payoff.lock().is_worth_trying() {
         let taken = batch.extract_if(.., |it| !matches!(it.joint, JointWork::None));
         let refused = run(node, Vec::from_iter(taken), shows_order).await;
         if has_steps {

@@ -320,7 +320,7 @@ impl<'a> TransactionPlan<'a> {
                     .then(|| table.hot_group(request.items.len()))?
             };
             let preferred = large.min_by_key(|it| groups.distance(*it)).or_else(hot);
-            choose_decider(groups, candidates, preferred, request.only_reads())
+            choose_decider(groups, candidates, preferred, !is_logged)
         });
         let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))
             .map(|it| (it, Assignment::new(it, census, may_decide(&it))))
@@ -521,26 +521,26 @@ fn split_step<'a>(
 
 /// Chooses among the groups, which come with their numbers of central keys.
 ///
-/// A write asks the decider after all others, so a near one saves a round trip. A read asks all others
+/// A commit asks the decider after all others, so a near one saves a round trip. A snapshot asks all others
 /// twice, so it saves one if the decider is the only far group, and some work if it is another node's.
 fn choose_decider(
     groups: &impl GroupAccess,
     all: impl Iterator<Item = (GroupId, usize)>,
     preferred: Option<GroupId>,
-    only_reads: bool,
+    is_snapshot: bool,
 ) -> GroupId {
     let all = all.map(|(group, central)| (group, central, groups.distance(group)));
     let all: Vec<_> = all.collect();
     let far = all.iter().filter(|it| it.2 == Distance::Far).count();
     let best = all.into_iter().min_by_key(|&(group, central, distance)| {
-        let is_costly = (distance == Distance::Far) != (only_reads && far == 1);
+        let is_costly = (distance == Distance::Far) != (is_snapshot && far == 1);
         (
             // Locks wait for a lost decider, but not for a lost participant.
-            !only_reads && groups.seems_lost(group),
+            !is_snapshot && groups.seems_lost(group),
             is_costly,
             preferred != Some(group),
             Reverse(central),
-            (distance == Distance::Here) == only_reads,
+            (distance == Distance::Here) == is_snapshot,
         )
     });
     best.map_or(ROOT_GROUP, |it| it.0)
