@@ -102,8 +102,8 @@ pub enum PartReport<'a> {
         /// Of a part that only reads: stays the same while none of its keys is written.
         versions: u64,
         lacks_memory: bool,
-        /// True if a blocked move waits for one of its keys; never below level 8.
-        has_blocked_move: bool,
+        /// True if clients have to wait until it has applied the verdict; never below level 8.
+        is_release_awaited: bool,
         /// One for each call.
         replies: Vec<CallReply>,
     },
@@ -295,13 +295,13 @@ impl<'a> PartReport<'a> {
                 values,
                 versions,
                 lacks_memory,
-                has_blocked_move,
+                is_release_awaited,
                 replies,
             } => {
                 out.push(0);
                 put_bytes(out, values);
                 put_varint(out, *versions);
-                out.push(u8::from(*lacks_memory) | u8::from(*has_blocked_move) << 1);
+                out.push(u8::from(*lacks_memory) | u8::from(*is_release_awaited) << 1);
                 if !replies.is_empty() {
                     replies.write(out);
                 }
@@ -365,7 +365,7 @@ impl<'a> PartReport<'a> {
                     values,
                     versions,
                     lacks_memory: flags & 1 != 0,
-                    has_blocked_move: flags & 2 != 0,
+                    is_release_awaited: flags & 2 != 0,
                     replies: match reader.is_done() {
                         true => Vec::new(),
                         false => CallField::read(reader)?,

@@ -72,12 +72,12 @@ impl PartAnswer {
         self.outcome.replies.len() - self.report_at
     }
 
-    /// Whether a blocked move waits for one of the participant's keys.
-    pub(super) fn has_blocked_move(&self) -> bool {
+    /// Whether clients have to wait until the participant has applied its verdict.
+    pub(super) fn is_release_awaited(&self) -> bool {
         matches!(
             self.report(),
             PartReport::Ready {
-                has_blocked_move: true,
+                is_release_awaited: true,
                 ..
             }
         )

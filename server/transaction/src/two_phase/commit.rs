@@ -154,7 +154,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         let is_near = |it: &Assignment<'_>| self.groups.distance(it.group) != Distance::Far;
         let awaits_all = decider.share.is_some() && self.plan.assignments().all(is_near);
         let awaited = (participants.iter().zip(&answers))
-            .filter(|(_, answer)| awaits_all || answer.has_blocked_move())
+            .filter(|(_, answer)| awaits_all || answer.is_release_awaited())
             .map(|(participant, _)| participant.group)
             .collect();
         answers.insert(0, decided);

@@ -312,7 +312,7 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
         values: &values,
         versions: part.versions(ctx.keyspace, ctx.now_ms),
         lacks_memory: false,
-        has_blocked_move: false,
+        is_release_awaited: false,
         replies: calls::read_calls(ctx, part.own_calls())?,
     };
     part.report(&report, out);
@@ -469,7 +469,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             values: &values,
             versions: 0,
             lacks_memory: ctx.lacks_memory,
-            has_blocked_move: ctx.level.has(Feature::TRANSACTION_CALLS)
+            is_release_awaited: ctx.level.has(Feature::TRANSACTION_CALLS)
                 && ctx.waiters.has_moves()
                 && (part.keys.iter()).any(|key| ctx.waiters.ties_to_others(key, |_| false)),
             replies,
