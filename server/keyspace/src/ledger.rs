@@ -216,10 +216,11 @@ impl Ledger {
         self.full = from.full.clone();
     }
 
-    /// Gives a ledger without rules those of another one about the access clocks of these keys.
+    /// Adds to a scratch ledger the rules of another one about the access clocks of these keys.
     pub fn copy_clocks<'k>(&mut self, from: &Self, keys: impl Iterator<Item = &'k [u8]>) {
         let scopes = keys.filter_map(|key| from.clocks.of(key).next());
-        self.clocks = scopes.map(|it| (it.prefix, None, it.rule)).collect();
+        self.clocks
+            .extend(scopes.map(|it| (it.prefix, None, it.rule)));
     }
 
     /// Whether a leader has to look at any scope.

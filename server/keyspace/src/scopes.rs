@@ -99,14 +99,20 @@ impl<T> Default for Scopes<T> {
 impl<'a, T: Copy> FromIterator<(&'a [u8], Option<u8>, T)> for Scopes<T> {
     fn from_iter<I: IntoIterator<Item = (&'a [u8], Option<u8>, T)>>(rules: I) -> Self {
         let mut scopes = Self::default();
+        scopes.extend(rules);
+        scopes
+    }
+}
+
+impl<'a, T: Copy> Extend<(&'a [u8], Option<u8>, T)> for Scopes<T> {
+    fn extend<I: IntoIterator<Item = (&'a [u8], Option<u8>, T)>>(&mut self, rules: I) {
         for (prefix, delimiter, rule) in rules {
-            scopes.rules.insert(prefix, (delimiter, rule));
+            self.rules.insert(prefix, (delimiter, rule));
             match prefix.first() {
-                Some(first) => scopes.first_bytes[usize::from(first / 64)] |= 1 << (first % 64),
-                None => scopes.first_bytes = [u64::MAX; 4],
+                Some(first) => self.first_bytes[usize::from(first / 64)] |= 1 << (first % 64),
+                None => self.first_bytes = [u64::MAX; 4],
             }
         }
-        scopes
     }
 }
 

@@ -230,3 +230,36 @@ fn a_script_that_computes_its_keys_stays_in_joint_commits() {
     (0..200).for_each(|_| assert_eq!(client.call(&request), ":1"));
     assert!(joint_commits(client) > 100);
 }
+
+#[test]
+fn scripts_under_a_quota_commit_jointly_until_it_refuses_them() {
+    let (server, tags) = start(&unsynced_shards());
+    let client = &mut server.lines();
+    client.run_all(&["PREFIX SET t: MAXMEMORY 200kb MAXOPS 1000000"]);
+    let [count, text] = tags.map(|tag| format!("t:{tag}"));
+    let script = "local n = r('incr', KEYS[1]) r('setrange', KEYS[2], ARGV[1], 'x') return n";
+    let script = load(client, script, [&count, &text]);
+    let (before, mut written) = (joint_commits(client), 0);
+    wait_until("a script commits jointly", || {
+        written += 1;
+        assert_eq!(client.call(&format!("{script} 0")), format!(":{written}"));
+        joint_commits(client) > before
+    })
+    .unwrap();
+
+    // A round could hold a value of this size, but it is far beyond the quota.
+    let refusal = client.call(&format!("{script} 6000000"));
+    assert!(refusal.starts_with("-OOM"), "{refusal}");
+    assert_eq!(client.call(&format!("STRLEN {text}")), ":1");
+
+    let mut reply = String::new();
+    wait_until("the prefix is full", || {
+        reply = client.call(&format!("{script} 300000"));
+        written += usize::from(reply.starts_with(':'));
+        reply.starts_with('-')
+    })
+    .unwrap();
+    assert!(reply.contains("MAXMEMORY of prefix 't:'"), "{reply}");
+    let stored = client.call(&format!("GET {count}"));
+    assert!(stored.ends_with(&format!("|{written}")), "{stored}");
+}

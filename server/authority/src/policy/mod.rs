@@ -240,6 +240,16 @@ impl Policies {
         self.has_feeds() && self.stream_heads.longest(key).is_some()
     }
 
+    /// Whether a feed keeps a key out of requests that run together. A feed needs to know where each
+    /// of them ends, and a copy of its stream would lack their entries.
+    #[must_use]
+    pub fn needs_lone_item(&self, key: &[u8], is_itemized: bool) -> bool {
+        match is_itemized {
+            true => self.is_like_feed_stream(key),
+            false => self.concerns_feed(key),
+        }
+    }
+
     fn index(own: BTreeMap<Vec<u8>, Policy>, table: ClusterTable) -> Self {
         fn of<T: Clone>(
             own: &BTreeMap<Vec<u8>, Policy>,

@@ -89,6 +89,13 @@ pub(crate) fn limit_of(authority: &Authority, prefix: &[u8]) -> String {
     format!("{rule} of prefix '{}'", prefix.escape_ascii())
 }
 
+/// The most that the commands of one entry may claim for a key; `None` if it has no limit.
+pub(crate) fn max_claim_bytes(authority: &Authority, key: &[u8]) -> Option<u64> {
+    let scopes = authority.policies().memory_limits().of(key);
+    let tightest = scopes.map(|it| it.rule).min()?;
+    Some(tightest.saturating_add(CLAIM_SLACK_BYTES))
+}
+
 /// Runs a command so that it cannot take far more than the limits of its keys before
 /// the leader has a look at them.
 #[inline(never)]

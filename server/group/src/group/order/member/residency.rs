@@ -88,6 +88,11 @@ impl<'a> LogGuard<'a> {
         (command.keys.indexes(args)).find_map(|at| self.judge_key(args.arg(at), adds))
     }
 
+    /// Whether any rule keeps keys out of this log.
+    pub(super) fn has_outsider(&self) -> bool {
+        Within::all(self.authority.policies()).any(|rule| self.outsider(rule).is_some())
+    }
+
     fn judge_key(&self, key: &[u8], adds: bool) -> Option<CommandError> {
         let rule = Within::of(self.authority.policies(), key)?;
         let outsider = self.outsider(rule)?;

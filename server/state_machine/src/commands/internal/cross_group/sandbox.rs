@@ -30,7 +30,9 @@ pub(super) struct Sandbox {
     waiters: Waiters,
     pub(super) clock: AccessClock,
     pub(super) counters: Counters,
+    /// `growth_left <= allowed_bytes`.
     growth_left: u64,
+    allowed_bytes: u64,
     level: Level,
 }
 
@@ -49,6 +51,7 @@ impl Sandbox {
             clock: AccessClock::default(),
             counters: Counters::default(),
             growth_left: REHEARSAL_BYTES as u64,
+            allowed_bytes: REHEARSAL_BYTES as u64,
         }
     }
 
@@ -59,6 +62,12 @@ impl Sandbox {
 
     pub(super) fn allow(&mut self, bytes: usize) {
         self.growth_left += bytes as u64;
+        self.allowed_bytes += bytes as u64;
+    }
+
+    /// What its commands have [claimed](crate::commands::growth).
+    pub(super) fn claimed_bytes(&self) -> u64 {
+        self.allowed_bytes - self.growth_left
     }
 
     /// Runs a call as its participant would.

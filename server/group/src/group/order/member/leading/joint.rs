@@ -85,7 +85,10 @@ impl Member {
         let lacks_home = |command: CommandRef, _, args: Args<'_>| {
             (command.keys.indexes(args)).any(|at| authority.homeless(args.arg(at)).is_some())
         };
+        // The part of central steps is empty until they have run, and may then have any key.
+        let has_unknown_keys = parts.iter().any(|it| it.request.items.is_empty());
         state.keyspace.ledger.has_due()
+            || has_unknown_keys && guard.has_outsider()
             || authority.policies().has_readers()
             || (parts.iter())
                 .any(|it| guard.judge_proposal(it).is_some() || it.request.has_command(lacks_home))

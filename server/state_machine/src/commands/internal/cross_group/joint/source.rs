@@ -1,9 +1,12 @@
 //! [`ShardSource`]: answers the calls of joint steps from copies of the shards' keys.
+//!
+//! The copies need no rules. A shard votes against a round while a rule could refuse or delay a write,
+//! so what is left of a quota is its bound on the growth within one entry.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::iter::once;
 
-use bailiwick_authority::policy::Policy;
 use bailiwick_authority::transactions::{CallReply, Key, KeyCall, TimeFloor, TransactionId};
 use bailiwick_frame::ReplyRef;
 use bailiwick_ids::{Feature, GroupId};
@@ -14,6 +17,7 @@ use super::{ShardCalls, WaitingShard};
 use crate::commands::internal::cross_group::calls::{CallSource, KeyPlace, Stop, parse_call};
 use crate::commands::internal::cross_group::sandbox::Sandbox;
 use crate::commands::internal::cross_group::scratch::{add_copy, merge_access};
+use crate::commands::internal::limits;
 use crate::commands::redis::script::CALL_REPLY_TOO_LONG;
 use crate::commands::{CommandError, Counters};
 
@@ -41,6 +45,8 @@ struct ShardCopies {
     sandboxes: Vec<Option<Box<Sandbox>>>,
     logs: Vec<CallLog>,
     logged_bytes: usize,
+    /// What all calls together may claim, by the tightest quota of their keys.
+    max_claim_bytes: u64,
     /// The first shard that the running item has called, and whether it has called another one.
     first_called: Option<usize>,
     is_across: bool,
@@ -57,23 +63,12 @@ impl WaitingShard<'_> {
         self.view.authority.group()
     }
 
-    /// Whether the key is here, is not locked, and has no rule that a copy would miss.
+    /// Whether the key is here and not locked, and its feed can tell the items apart.
     fn offers(&self, key: &[u8], is_itemized: bool) -> bool {
-        let (authority, policies) = (self.view.authority, self.view.authority.policies());
-        let has_rule = || {
-            // A feed gets its entries from the logged calls, so the copy of its stream would lack them.
-            let apart_from_feed = Policy {
-                feed: None,
-                ..policies.effective(key)
-            };
-            apart_from_feed != Policy::default()
-                || policies.is_like_feed_stream(key)
-                || !is_itemized && policies.concerns_feed(key)
-                || policies.memory_limits().covers(key)
-        };
+        let authority = self.view.authority;
         authority.not_served(key).is_none()
             && authority.homeless(key).is_none()
-            && (policies.is_empty() || !has_rule())
+            && !authority.policies().needs_lone_item(key, is_itemized)
     }
 
     /// The living entries of a key, with their databases.
@@ -95,6 +90,7 @@ impl<'a> ShardSource<'a> {
             sandboxes: shards.iter().map(|_| None).collect(),
             logs: shards.iter().map(|_| CallLog::default()).collect(),
             logged_bytes: 0,
+            max_claim_bytes: u64::MAX,
             first_called: None,
             is_across: false,
         };
@@ -111,9 +107,15 @@ impl<'a> ShardSource<'a> {
         }
     }
 
-    /// Whether the copies have writes that do not count.
+    /// Whether the copies have writes that do not count, or that a quota might refuse.
     pub(super) fn has_failed(&self) -> bool {
-        self.has_undone_script.get()
+        let copies = self.copies.borrow();
+        let claims = copies
+            .sandboxes
+            .iter()
+            .flatten()
+            .map(|it| it.claimed_bytes());
+        self.has_undone_script.get() || claims.sum::<u64>() > copies.max_claim_bytes
     }
 
     /// Ends a command, script or `MULTI`.
@@ -171,6 +173,10 @@ impl<'a> ShardSource<'a> {
             sandbox.clock = shard.clock.clone();
             sandbox
         });
+        (sandbox.keyspace.ledger).copy_clocks(&shard.view.keyspace.ledger, once(key));
+        if let Some(bytes) = limits::max_claim_bytes(shard.view.authority, key) {
+            copies.max_claim_bytes = copies.max_claim_bytes.min(bytes);
+        }
         for (database, entry) in shard.entries(key) {
             if entry.cold_value().is_some() || entry.is_paged() {
                 return Err(Stop);

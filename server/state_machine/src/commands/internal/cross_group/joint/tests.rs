@@ -21,6 +21,13 @@ fn filled() -> Fixture {
     fixture
 }
 
+fn set_rule(fixture: &mut Fixture, prefix: &str, options: &str) {
+    let words = Vec::from_iter(options.split(' ').map(str::as_bytes));
+    let rule = PolicyChange::parse(&words, &|_| true).unwrap();
+    let policies = fixture.authority.policies().with(prefix.as_bytes(), &rule);
+    fixture.authority.set_policies(policies.unwrap());
+}
+
 /// Loads a script, and returns the request that runs it.
 fn loaded(fixture: &mut Fixture, script: &str) -> String {
     let text = format!("\"local r = redis.call {script}\"");
@@ -134,17 +141,32 @@ fn reads_are_counted_and_logged_only_for_their_events() {
 }
 
 #[test]
+fn keys_with_rules_are_written_jointly() {
+    let fixture = &mut filled();
+    set_rule(fixture, "eu:", "WITHIN eu");
+    set_rule(fixture, "small:", "MAXMEMORY 1kb MAXOPS 5");
+    let script = "return r('incr', 'eu:a') + r('setrange', 'small:a', 3e6, 'x')";
+    let script = loaded(fixture, script);
+    assert_eq!(commit(fixture, &[&script]), [b":3000002\r\n"]);
+    check(
+        fixture,
+        &[("INCR eu:a", "2"), ("STRLEN small:a", "3000001")],
+    );
+}
+
+#[test]
 fn other_steps_are_left_to_two_phase_commit() {
     let fixture = &mut filled();
-    let rule = PolicyChange::parse(&[b"WITHIN", b"eu"], &|_| true).unwrap();
-    let policies = fixture.authority.policies().with(b"eu:", &rule).unwrap();
-    fixture.authority.set_policies(policies);
+    set_rule(fixture, "fed:", "FEED log");
+    set_rule(fixture, "small:", "MAXMEMORY 1kb");
     let scripts = [
         "r('set', 'text', 2) while true do end",
         "return r('keys', '*')",
         "return r('sort', 'list', 'by', 'weight:*')",
         "return r('setrange', 'text', 1e8, 'x')",
-        "return r('get', 'eu:key')",
+        "return r('xlen', 'log')",
+        "return r('setrange', 'small:a', 5e6, 'x')",
+        "local v = string.rep('x', 1e5) for i = 1, 50 do r('set', 'small:' .. i, v) end",
         "local v = string.rep('x', 1e5) for i = 1, 100 do r('set', 'text', v) end",
         "redis.log(redis.LOG_WARNING, 'only once')",
     ];
