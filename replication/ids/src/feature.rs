@@ -291,6 +291,8 @@ impl Feature {
     pub const NARROWED_SETS: Self = Self(Level::V9);
     /// `_CALLS` tells its items apart, for subscribers, Redis replicas and feeds.
     pub const ITEMIZED_CALLS: Self = Self(Level::V9);
+    /// The parts and verdicts of a batch tell its items apart, so it may have the keys of feeds.
+    pub const ITEMIZED_BATCHES: Self = Self(Level::V9);
     /// The nodes of a region take turns at keys for which their transactions compete.
     pub const SHARED_TURNS: Self = Self(Level::V9);
 }

@@ -137,15 +137,22 @@ pub struct CallsHead {
     pub items: Vec<CallingItem>,
 }
 
-/// A command, script or `MULTI` that has made some calls of `_CALLS`.
+/// A command, script or `MULTI` that has made some calls of `_CALLS`, or some steps or calls of a part.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallingItem {
-    /// Its place among the items of all shards.
+    /// Its place among the items of all groups.
     pub serial: usize,
-    /// The number of its calls.
+    /// The number of its calls or steps.
     pub calls: usize,
-    /// Its name in feeds, if it has used other shards too.
+    /// Its name in feeds, if it may have used other groups too.
     pub across: Option<TransactionId>,
+}
+
+/// The items of a batch to which the steps and the calls of a part belong, each in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartItems {
+    pub of_steps: Vec<CallingItem>,
+    pub of_calls: Vec<CallingItem>,
 }
 
 /// A field of these messages.
@@ -208,6 +215,7 @@ call_field! { CallReply: reply, work, has_changed, has_removed }
 call_field! { CallList: keys, calls, replies }
 call_field! { CallsHead: told_us, calls; items }
 call_field! { CallingItem: serial, calls, across }
+call_field! { PartItems: of_steps, of_calls }
 call_field! { VerdictRoom: max_bytes, promised }
 call_field! { TimePin: steady_ms, told_us, last_write }
 call_field! {
@@ -262,6 +270,28 @@ impl CallsHead {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         decode(bytes, Self::read)
+    }
+}
+
+impl CallingItem {
+    /// Lists the items of some calls, given the serial of each call's item, and the names by serial.
+    #[must_use]
+    pub fn list(
+        serials: impl Iterator<Item = usize>,
+        names: &[Option<TransactionId>],
+    ) -> Vec<Self> {
+        let serials = Vec::from_iter(serials);
+        let item = |calls: &[usize]| Self {
+            serial: calls[0],
+            calls: calls.len(),
+            across: names[calls[0]],
+        };
+        serials.chunk_by(usize::eq).map(item).collect()
+    }
+
+    /// For each call of these items, the item that it ends.
+    pub fn ends(items: &[Self]) -> impl Iterator<Item = Option<&Self>> {
+        (items.iter()).flat_map(|it| (1..=it.calls).map(move |nth| (nth == it.calls).then_some(it)))
     }
 }
 

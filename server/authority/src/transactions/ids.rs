@@ -22,13 +22,18 @@ pub struct Priority {
 }
 
 impl TransactionId {
-    pub(super) fn put(self, out: &mut Vec<u8>) {
+    /// Appends its encoding.
+    pub fn put(self, out: &mut Vec<u8>) {
         for number in [self.node, self.incarnation, self.number] {
             put_varint(out, number);
         }
     }
 
-    pub(super) fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    /// Reads what [`TransactionId::put`] has written.
+    ///
+    /// # Errors
+    /// The bytes end too early.
+    pub fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             node: reader.varint()?,
             incarnation: reader.varint()?,

@@ -6,7 +6,7 @@ use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{ClockOffset, WatchState};
 
 use super::calls::CallField;
-use super::{CallReply, PartCalls, Priority, TimePin, TransactionId, VerdictRoom};
+use super::{CallReply, PartCalls, PartItems, Priority, TimePin, TransactionId, VerdictRoom};
 
 /// The longest loan, and the longest change of a group's lent keys, below level 8.
 pub const MAX_LOAN_BYTES: usize = 16 << 20;
@@ -21,6 +21,7 @@ const BATCH: u8 = 2;
 const BEFORE_LOANS: u8 = 1;
 const CALLS: u8 = 2;
 const ROOM: u8 = 3;
+const ITEMS: u8 = 4;
 
 /// The encoded verdicts for the other participants.
 type SharedVerdicts<'a> = Vec<(GroupId, &'a [u8])>;
@@ -62,6 +63,8 @@ pub struct TransactionPart<'a> {
     pub calls: Option<PartCalls>,
     /// From level 9: set for a decider that borrows, and for a participant that is to promise room.
     pub room: Option<VerdictRoom>,
+    /// From level 9: set for a batch that may change the keys of feeds.
+    pub items: Option<PartItems>,
 }
 
 /// What the coordinator knows about a batch: a byte of flags for each step and each key of a part.
@@ -234,6 +237,10 @@ impl<'a> TransactionPart<'a> {
             out.push(ROOM);
             put_bytes(out, &room.encoded());
         }
+        if let Some(items) = &self.items {
+            out.push(ITEMS);
+            put_bytes(out, &items.encoded());
+        }
         bytes
     }
 
@@ -277,6 +284,7 @@ impl<'a> TransactionPart<'a> {
                     BEFORE_LOANS => part.before_loans_ms = Some(i64::read(field)?),
                     CALLS => part.calls = Some(PartCalls::read(field)?),
                     ROOM => part.room = Some(VerdictRoom::read(field)?),
+                    ITEMS => part.items = Some(PartItems::read(field)?),
                     _ => return Err(DecodeError::Malformed(reader.at())),
                 }
             }

@@ -32,7 +32,7 @@ use bailiwick_keyspace::slot_range::covers;
 use bytes::Bytes;
 
 pub use calls::{
-    CallList, CallReply, CallingItem, CallsHead, Key, KeyCall, MANY_KEYS, PartCalls,
+    CallList, CallReply, CallingItem, CallsHead, Key, KeyCall, MANY_KEYS, PartCalls, PartItems,
     SMALL_VALUE_BYTES, TimePin, TryAnswer, TryRequest, VerdictRoom, max_loan_bytes,
 };
 pub use function_holds::HELD_FUNCTIONS;

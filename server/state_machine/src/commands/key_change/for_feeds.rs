@@ -33,7 +33,7 @@ impl KeyChange {
     }
 
     /// Whether it is a change of its own, rather than a read or a remark on another one.
-    fn is_for_feeds(&self) -> bool {
+    pub(crate) fn is_for_feeds(&self) -> bool {
         let class = self.event.as_ref().map_or(0, |it| it.0);
         class & (class::ALL | MARK) != 0
     }

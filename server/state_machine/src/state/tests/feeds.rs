@@ -1,7 +1,12 @@
 //! Feeds, as whole log entries write them.
 
+use std::collections::BTreeSet;
+
 use bailiwick_authority::policy::PolicyChange;
-use bailiwick_authority::transactions::{TransactionPart, Verdict, WriteSet};
+use bailiwick_authority::transactions::{
+    BatchMarks, CallingItem, PartItems, PartReport, TransactionId, TransactionPart, Verdict,
+    WriteSet,
+};
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::stream::Stream;
@@ -126,6 +131,41 @@ impl FedGroup {
             self.words(&[b"_COPYPOLICIES", version.as_bytes(), &next.table().content]),
             "+OK"
         );
+    }
+
+    /// Sends the part of a batch in which each line is an item, with its key behind the command's name.
+    /// The second item has a name.
+    fn batch(&mut self, command: &str, lines: &[&str], is_itemized: bool) -> String {
+        let steps = Vec::from_iter(lines.iter().map(|it| Vec::from_iter(it.split(' '))));
+        let keys = BTreeSet::from_iter(steps.iter().map(|it| it[1]));
+        let mut names = vec![None; lines.len()];
+        names[1] = TransactionId::parse(b"7-7-7");
+        let step_marks = vec![BatchMarks::ENDS_ITEM; steps.len()];
+        let key_marks = vec![BatchMarks::COPIED; keys.len()];
+        let part = TransactionPart {
+            decider: 9,
+            patience_ms: 1000,
+            steps: steps.iter().map(|it| (0, it.len())).collect(),
+            batch: Some(BatchMarks {
+                steps: &step_marks,
+                keys: &key_marks,
+            }),
+            items: is_itemized.then(|| PartItems {
+                of_steps: CallingItem::list(0..steps.len(), &names),
+                of_calls: Vec::new(),
+            }),
+            ..TransactionPart::default()
+        };
+        let (part, count) = (part.encode(), keys.len().to_string());
+        let mut words = vec![command.as_bytes(), &part, count.as_bytes()];
+        words.extend(keys.into_iter().chain(steps.concat()).map(str::as_bytes));
+        self.words(&words)
+    }
+
+    /// Commits the prepared part, if there is one.
+    fn release(&mut self) {
+        let nothing = WriteSet::default().encode(usize::MAX).unwrap();
+        self.words(&[b"_RELEASE", b"0-0-0", &Verdict::Commit(&nothing).encode()]);
     }
 
     /// These fields of the entries since the last call.
@@ -328,14 +368,69 @@ fn a_transaction_that_has_locked_the_stream_loses_no_entry() {
     group.words(&words);
     assert!(group.call("XLEN log").contains("locked"));
     assert_eq!(group.call("SET d:a 1"), "+OK");
-    let nothing = WriteSet::default().encode(usize::MAX).unwrap();
-    group.words(&[b"_RELEASE", b"0-0-0", &Verdict::Commit(&nothing).encode()]);
+    group.release();
     assert_eq!(group.news("key tx"), "d:a 1001-2, d:t 0-0-0");
     assert!(
         group
             .call("XREADGROUP GROUP g c STREAMS log >")
             .contains("d:a")
     );
+}
+
+#[test]
+fn each_item_of_a_batch_has_its_own_entries() {
+    for command in ["_DECIDE", "_PREPARE"] {
+        let mut group = FedGroup::new("VALUES");
+        let lines = ["SET d:a 1 PX 5", "INCR d:a", "SET x 1", "DEL d:a"];
+        group.batch(command, &lines, true);
+        group.release();
+        assert_eq!(
+            group.news("event tx left type expires value"),
+            "set 1001-2 0 string 1005 1, incrby 7-7-7 0 string 1005 2, del 1001-4 0 none",
+            "{command}"
+        );
+    }
+}
+
+#[test]
+fn a_key_that_expired_before_a_batch_is_no_change_of_its_first_item() {
+    let mut group = FedGroup::new("VALUES");
+    group.call("SET d:old 1 PX 1");
+    group.news("event");
+    group.time_ms += 2;
+    group.batch("_PREPARE", &["SET d:a 1", "SET d:old 2"], true);
+    group.release();
+    assert_eq!(
+        group.news("event key left type"),
+        "expired d:old 0 none, set d:a 0 string, set d:old 0 string"
+    );
+}
+
+#[test]
+fn the_rule_at_the_commit_of_a_batch_chooses_the_fields() {
+    for (rule, expected) in [("VALUES 1", "string 9, string"), ("", ", ")] {
+        let mut group = FedGroup::new("VALUES");
+        group.batch("_PREPARE", &["SET d:a 9", "INCR d:a"], true);
+        group.rule("d:", &format!("FEED log {rule}"));
+        group.release();
+        assert_eq!(group.news("type value"), expected);
+    }
+}
+
+#[test]
+fn a_batch_excludes_what_it_cannot_record() {
+    let mut group = FedGroup::new("VALUES 1048576");
+    let many_copies = ["SETRANGE d:a 1000000 x"; 20];
+    for (lines, is_itemized, key) in [
+        (&["SET d:a 1", "SET x 1"][..], false, "d:a"),
+        (&["SET d:a 1", "XLEN log"], true, "log"),
+        (&many_copies, true, "d:a"),
+    ] {
+        let report = PartReport::Excluded(vec![key.as_bytes()]).encode();
+        let expected = format!("[\"{}\"]", report.escape_ascii());
+        assert_eq!(group.batch("_PREPARE", lines, is_itemized), expected);
+        assert_eq!(group.call("EXISTS d:a"), "0");
+    }
 }
 
 /// `#` and `%` stand for keys.

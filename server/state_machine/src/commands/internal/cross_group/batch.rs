@@ -14,6 +14,7 @@ use super::CrossGroupStep;
 use super::pages::has_steps;
 use super::part::ParsedPart;
 use super::scratch::write_step;
+use crate::commands::internal::feeds::{self, NewStates};
 use crate::commands::internal::limits;
 use crate::commands::{Command, CommandError, WriteContext};
 
@@ -56,9 +57,9 @@ pub(super) fn excluded<'a>(ctx: &WriteContext<'_>, part: &ParsedPart<'a>) -> Vec
                 .filter(|key| transactions.is_overdue(key, ctx.now_ms)),
         );
     }
-    // A feed needs the values after each item.
     if policies.has_feeds() {
-        excluded.extend(part.keys.iter().filter(|key| policies.concerns_feed(key)));
+        let (keys, is_itemized) = (part.keys.iter(), part.head.items.is_some());
+        excluded.extend(keys.filter(|key| policies.needs_lone_item(key, is_itemized)));
     }
     // Waiters are served after the last item, so no later item of a pipeline may depend on what they do.
     if !ctx.waiters.is_empty() {
@@ -154,6 +155,7 @@ pub(super) fn run_direct(
     out: &mut Encoder<'_>,
 ) -> Result<(WriteSet, Vec<WriteSet>), CommandError> {
     let (selected, mut done) = (ctx.database, 0_usize);
+    let mut item_ends = part.item_ends();
     part.answer_steps(out, |step, out| {
         if done.is_multiple_of(LOOK_AHEAD) {
             let next = part.steps[done..].iter().take(LOOK_AHEAD);
@@ -164,6 +166,9 @@ pub(super) fn run_direct(
         done += 1;
         let outcome = (ctx.counters.damage).step(|| write_step(ctx, part, step, out));
         ctx.database = selected;
+        if let Some(item) = item_ends.next().flatten() {
+            feeds::append_item(ctx, item.across, NewStates::new());
+        }
         if step.marks & BatchMarks::ENDS_ITEM != 0 {
             ctx.counters.effects.end_item();
         }

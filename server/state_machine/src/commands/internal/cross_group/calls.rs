@@ -184,6 +184,7 @@ pub(super) fn run_calls(
     group: &Keyspace,
     now_ms: i64,
     calls: &[KeyCall],
+    mut after_each: impl FnMut(&WriteContext<'_>),
 ) -> Result<Option<Vec<CallReply>>, CommandError> {
     let (mut replies, mut bytes) = (Vec::with_capacity(calls.len()), 0);
     for call in calls {
@@ -191,6 +192,7 @@ pub(super) fn run_calls(
             true => run_listing(group, now_ms, call)?,
             false => (ctx.counters.damage).step(|| run_bounded_call(ctx, call))??,
         };
+        after_each(ctx);
         bytes += answer.reply.len();
         if bytes > max_loan_bytes(ctx.level) {
             return Ok(None);

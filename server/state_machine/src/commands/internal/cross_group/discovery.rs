@@ -44,7 +44,7 @@ pub(super) fn run_decisive(
             let has_question = matches!(ran, Err(CommandError::NotServed(_)));
             *it == Deviation::NeedsAllKeys || missing.is_empty() && !has_question
         });
-        let counts = missing.is_empty() && deviation.is_none();
+        let counts = missing.is_empty() && deviation.is_none() && scratch.undescribed().is_empty();
         if part.head.calls.is_some() && (!counts || ran.is_err()) {
             ctx.scripts.untell_time(told_us);
         }
@@ -74,10 +74,12 @@ pub(super) fn run_decisive(
             return part.report_only(&report, start, out).map(|()| None);
         }
         if part.head.batch.is_some() {
+            let (policies, is_itemized) = (ctx.authority.policies(), part.head.items.is_some());
             let is_observed = |key: &&[u8]| {
-                ctx.authority.policies().concerns_feed(key) || ctx.waiters.is_awaited(key)
+                policies.needs_lone_item(key, is_itemized) || ctx.waiters.is_awaited(key)
             };
-            let excluded = Vec::from_iter(missing.iter().map(|key| &**key).filter(is_observed));
+            let mut excluded = scratch.undescribed();
+            excluded.extend(missing.iter().map(|key| &**key).filter(is_observed));
             if !excluded.is_empty() {
                 return part
                     .report_only(&PartReport::Excluded(excluded), start, out)

@@ -1,88 +1,39 @@
 //! Brings the writes of a committed transaction into the keyspace, with their events and effects.
 
-use std::borrow::Cow;
-
 use bailiwick_authority::authority::Place;
 use bailiwick_authority::transactions::{DatabaseChange, KeyWrite, PreparedEffects, WriteSet};
 use bailiwick_ids::Feature;
-use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{Entry, Expiry, LOOK_AHEAD, NewValue};
 
-use crate::author::Author;
-use crate::commands::internal::feeds;
-use crate::commands::key_change::{ChangeKind, KeyChange};
+use super::items::ItemReplay;
+use super::set_events;
+use crate::commands::internal::feeds::{self, NewStates};
 use crate::commands::redis::flush;
 use crate::commands::{WriteContext, effects, expired};
 
-/// The changes that steps can make, by their numbers in a write set.
-const KINDS: [ChangeKind; 11] = [
-    ChangeKind::Changed {
-        is_new: false,
-        expires: false,
-    },
-    ChangeKind::Changed {
-        is_new: false,
-        expires: true,
-    },
-    ChangeKind::Changed {
-        is_new: true,
-        expires: false,
-    },
-    ChangeKind::Changed {
-        is_new: true,
-        expires: true,
-    },
-    ChangeKind::Left,
-    ChangeKind::Removed,
-    ChangeKind::ExpirySet,
-    ChangeKind::Persisted,
-    ChangeKind::Expired,
-    ChangeKind::Missed,
-    ChangeKind::Announced,
-];
-
-/// Appends an event to those of a write set.
-pub(super) fn put_event(change: &KeyChange, out: &mut Vec<u8>) {
-    let Some(kind) = KINDS.iter().position(|it| *it == change.what) else {
-        return;
-    };
-    let event = change.event.as_ref();
-    put_varint(out, kind as u64);
-    put_varint(out, change.database as u64);
-    put_bytes(out, &change.key);
-    put_varint(out, event.map_or(0, |it| u64::from(it.0) + 1));
-    put_bytes(out, event.map_or("", |it| &it.1).as_bytes());
+/// Applies the write sets of one transaction. `locked_ms` is the time since which their keys could not
+/// expire.
+pub(super) fn install(ctx: &mut WriteContext<'_>, sets: &[&WriteSet], locked_ms: i64) {
+    let mut replay = ItemReplay::default();
+    for set in sets {
+        if set_events::has_items(&set.events) {
+            // These keys expired before the batch, so feeds get that apart from its items.
+            for write in &set.writes {
+                if is_served(ctx, write) {
+                    remove_if_expired(ctx, write, locked_ms);
+                }
+            }
+            feeds::append_item(ctx, None, NewStates::new());
+        }
+        write_keys(ctx, set, locked_ms);
+        if ctx.counters.key_changes.is_on() {
+            replay.add(ctx, &set.events);
+        }
+    }
+    replay.finish(ctx);
 }
 
-fn take_event(reader: &mut Reader<'_>) -> Option<KeyChange> {
-    let what = *KINDS.get(reader.length().ok()?)?;
-    let (database, key) = (reader.length().ok()?, reader.string().ok()?.into());
-    let class = reader.varint().ok()?.checked_sub(1);
-    let name = String::from_utf8_lossy(reader.string().ok()?).into_owned();
-    Some(KeyChange {
-        database,
-        key,
-        what,
-        event: class
-            .and_then(|it| it.try_into().ok())
-            .zip(Some(Cow::Owned(name))),
-        author: Author::default(),
-    })
-}
-
-/// Skips an event, and returns its database.
-fn skip_event(reader: &mut Reader<'_>) -> Option<usize> {
-    let (_kind, database) = (reader.varint().ok()?, reader.length().ok()?);
-    let (_key, _class, _name) = (
-        reader.string().ok()?,
-        reader.varint().ok()?,
-        reader.string().ok()?,
-    );
-    Some(database)
-}
-
-/// Applies a write set. `locked_ms` is the time since which its keys could not expire.
-pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet, locked_ms: i64) {
+fn write_keys(ctx: &mut WriteContext<'_>, set: &WriteSet, locked_ms: i64) {
     let selected = ctx.database;
     ctx.keyspace.raise_fence(set.fence);
     if let Some(floor) = set.time_floor {
@@ -113,17 +64,11 @@ pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet, locked_ms: i64
         }
     }
     ctx.database = selected;
-    if ctx.counters.key_changes.is_on() {
-        let reader = &mut Reader::new(&set.events);
-        let events = std::iter::from_fn(|| take_event(reader));
-        events.for_each(|event| ctx.counters.key_changes.repeat(event));
-    }
 }
 
 /// The highest database that a write set changes, or has an event for.
 pub(super) fn highest_database(set: &WriteSet) -> Option<usize> {
-    let reader = &mut Reader::new(&set.events);
-    let of_events = std::iter::from_fn(|| skip_event(reader));
+    let of_events = set_events::databases(&set.events);
     let whole = set.databases.iter().filter_map(|change| match *change {
         DatabaseChange::Clear(database) => Some(database),
         DatabaseChange::Swap(first, second) => Some(first.max(second)),
@@ -138,6 +83,13 @@ fn is_served(ctx: &WriteContext<'_>, write: &KeyWrite) -> bool {
     ctx.authority.place(&write.key) == Place::Here
 }
 
+fn remove_if_expired(ctx: &mut WriteContext<'_>, write: &KeyWrite, locked_ms: i64) {
+    let (database, key) = (write.database, &*write.key);
+    if let Some(entry) = ctx.keyspace.remove_if_expired(database, key, locked_ms) {
+        expired::note_key(ctx.counters, database, &entry, locked_ms);
+    }
+}
+
 /// `repeated` is what Redis replicas have got of the write set already.
 fn write_key(
     ctx: &mut WriteContext<'_>,
@@ -146,9 +98,7 @@ fn write_key(
     locked_ms: i64,
 ) {
     let (database, key) = (write.database, &*write.key);
-    if let Some(entry) = ctx.keyspace.remove_if_expired(database, key, locked_ms) {
-        expired::note_key(ctx.counters, database, &entry, locked_ms);
-    }
+    remove_if_expired(ctx, write, locked_ms);
     let present = ctx.keyspace.entry(database, key).map(Entry::stamp);
     let caught_up = write.entry.as_ref().and_then(|it| feeds::catch_up(ctx, it));
     match (caught_up.as_ref().or(write.entry.as_ref()), present) {

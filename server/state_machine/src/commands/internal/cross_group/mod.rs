@@ -22,6 +22,7 @@ mod batch;
 mod calls;
 mod discovery;
 mod install;
+mod items;
 mod joint;
 mod key_hashing;
 mod lent_replies;
@@ -40,6 +41,7 @@ mod router;
 mod sandbox;
 mod scope;
 mod scratch;
+mod set_events;
 mod time;
 mod whole_group;
 
@@ -442,6 +444,10 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         if !scratch.take_missing().is_empty() {
             return Err(MALFORMED);
         }
+        let undescribed = scratch.undescribed();
+        if !undescribed.is_empty() {
+            return part.report_only(&PartReport::Excluded(undescribed), start, out);
+        }
         let Some(replies) = scratch.replies.take() else {
             return part.report_only(&PartReport::TooLarge, start, out);
         };
@@ -469,14 +475,22 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             values: &values,
             versions: 0,
             lacks_memory: ctx.lacks_memory,
-            is_release_awaited: ctx.level.has(Feature::TRANSACTION_CALLS)
-                && ctx.waiters.has_moves()
-                && (part.keys.iter()).any(|key| ctx.waiters.ties_to_others(key, |_| false)),
+            is_release_awaited: is_release_awaited(ctx, &part),
             replies,
         };
         part.report(&report, out);
         Ok(())
     })
+}
+
+/// Whether clients could notice a late release at a key without a lock: the destination of a blocked
+/// move, or the stream of a feed, which has the entries of an ordinary write by the time of its reply.
+fn is_release_awaited(ctx: &WriteContext<'_>, part: &ParsedPart<'_>) -> bool {
+    let has_blocked_move = ctx.level.has(Feature::TRANSACTION_CALLS)
+        && ctx.waiters.has_moves()
+        && (part.keys.iter()).any(|key| ctx.waiters.ties_to_others(key, |_| false));
+    let is_fed = |key| ctx.authority.policies().concerns_feed(key);
+    has_blocked_move || part.head.items.is_some() && part.keys.iter().any(is_fed)
 }
 
 /// Copies keys into one buffer, which they share.
@@ -595,7 +609,7 @@ fn commit(
     ctx.authority.transactions.commit(head.id, record);
     ctx.authority.transactions.withdraw(head.priority);
     add_databases(ctx.keyspace, &own, ctx.level);
-    install(ctx, &own, ctx.now_ms);
+    install(ctx, &[&own], ctx.now_ms);
     if part.steps.iter().any(|it| it.command.changes_libraries()) {
         crate::commands::effects::replaced_libraries(ctx);
     }
@@ -738,8 +752,7 @@ fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
                     true => part.since_ms,
                     false => ctx.now_ms,
                 };
-                install(ctx, &part.writes, locked_ms);
-                install(ctx, &lent, locked_ms);
+                install(ctx, &[&part.writes, &lent], locked_ms);
                 ctx.counters.key_changes.note_transaction(id);
             }
             (Verdict::Retry { is_firm }, Some(part)) => {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bailiwick_authority::record::put_record_within;
 use bailiwick_authority::transactions::{
-    BatchMarks, KeyCall, KeyWrite, Loan, LoanClock, MANY_KEYS, PartCalls, PartReport,
+    BatchMarks, CallingItem, KeyCall, KeyWrite, Loan, LoanClock, MANY_KEYS, PartCalls, PartReport,
     TransactionPart, WriteSet, max_loan_bytes,
 };
 use bailiwick_frame::{Args, Encoder};
@@ -74,6 +74,18 @@ impl<'a> ParsedPart<'a> {
             return Err(MALFORMED);
         }
         let rehearsed = head.calls.as_ref().filter(|it| it.seed.is_some());
+        if let Some(items) = &head.items {
+            let count = |items: &[CallingItem]| {
+                (items.iter()).try_fold(0_usize, |sum, it| sum.checked_add(it.calls))
+            };
+            if level.lacks(Feature::ITEMIZED_BATCHES)
+                || head.batch.is_none()
+                || count(&items.of_steps) != Some(head.steps.len())
+                || count(&items.of_calls) != Some(rehearsed.map_or(0, |it| it.own.calls.len()))
+            {
+                return Err(MALFORMED);
+            }
+        }
         let calls_listings = rehearsed.is_some_and(|it| !it.key_counts.is_empty());
         for &(database, words) in &head.steps {
             let marks = head.batch.map_or(0, |it| it.steps[steps.len()]);
@@ -172,6 +184,12 @@ impl<'a> ParsedPart<'a> {
     /// The calls that this group is to prepare.
     pub(super) fn own_calls(&self) -> &[KeyCall] {
         self.rehearsed().map_or(&[], |it| it.own.calls.as_slice())
+    }
+
+    /// For each step and then each of these calls, the item that it ends. Empty without items.
+    pub(super) fn item_ends(&self) -> impl Iterator<Item = Option<&CallingItem>> {
+        let items = self.head.items.iter();
+        items.flat_map(|it| CallingItem::ends(&it.of_steps).chain(CallingItem::ends(&it.of_calls)))
     }
 
     /// The keys of this group that central steps use: the lent ones and the called ones.

@@ -17,7 +17,7 @@ use bailiwick_keyspace::{
 };
 
 use super::calls::{run_calls, with_pin};
-use super::install::put_event;
+use super::items::ItemRecorder;
 use super::key_hashing::{MapByKey, SetOfKeys};
 use super::lent_replies::LentReplies;
 use super::levels::TOO_NEW;
@@ -49,6 +49,7 @@ pub(super) struct Scratch<'a> {
     /// `None` if no key can be missing.
     scope: Option<KeyScope<'a>>,
     events: Vec<KeyChange>,
+    items: ItemRecorder,
     effects: Option<Box<PreparedEffects>>,
     whole_group: Option<WholeGroup<'a>>,
     /// The index of each loan whose times were shifted, and the shift.
@@ -96,6 +97,7 @@ impl<'a> Scratch<'a> {
             own: Vec::new(),
             scope: (!part.is_self_contained_batch()).then(|| KeyScope::new(at_hand())),
             events: Vec::new(),
+            items: ItemRecorder::default(),
             effects: None,
             whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
             shifts: Vec::new(),
@@ -346,6 +348,12 @@ impl<'a> Scratch<'a> {
         let whole_group = &mut self.whole_group;
         let calls_listings = rehearsed.is_some_and(|it| !it.key_counts.is_empty());
         let (scope, mut is_overlong) = (self.scope.as_ref(), false);
+        let (items, mut item_ends) = (&mut self.items, part.item_ends());
+        let mut end_item = |inner: &WriteContext<'_>| {
+            if let Some(item) = item_ends.next().flatten() {
+                items.end(inner, item);
+            }
+        };
         let run = |inner: &mut WriteContext<'_>| {
             let mut begun = 0;
             part.answer_steps(out, |step, out| {
@@ -379,13 +387,14 @@ impl<'a> Scratch<'a> {
                     is_overlong = true;
                 }
                 index.set(index.get() + 1);
+                end_item(inner);
                 outcome
             })?;
             check_damage()?;
             if let Some(lent) = &lent {
                 lent.finish(router.as_ref().is_some_and(|it| it.has_read_time.get()));
             }
-            run_calls(inner, group, now_ms, part.own_calls())
+            run_calls(inner, group, now_ms, part.own_calls(), &mut end_item)
         };
         let run = || with_pin(inner, rehearsed.and_then(|it| it.pin), run);
         let ((outcome, events), effects) = counters
@@ -405,6 +414,11 @@ impl<'a> Scratch<'a> {
     /// Whether a step was ended because it has used too many keys without having them.
     pub(super) fn is_exhausted(&self) -> bool {
         self.scope.as_ref().is_some_and(KeyScope::is_exhausted)
+    }
+
+    /// The keys that have to leave a batch, because their feeds need too many of their values.
+    pub(super) fn undescribed(&self) -> Vec<&[u8]> {
+        self.items.undescribed.iter().map(|key| &**key).collect()
     }
 
     /// The keys that the steps have used without having them.
@@ -467,11 +481,10 @@ impl<'a> Scratch<'a> {
                 entry,
             });
         }
-        for event in &self.events {
-            let set = lenders
-                .get(&*event.key)
-                .map_or(&mut own, |at| &mut lent[*at]);
-            put_event(event, &mut set.events);
+        let set_of = |key: &[u8]| lenders.get(key).copied().unwrap_or(lent.len());
+        let events = self.items.encode(&self.events, lent.len() + 1, set_of);
+        for (set, events) in lent.iter_mut().chain([&mut own]).zip(events) {
+            set.events = events;
         }
         for (at, shift) in self.shifts {
             shift_times(&mut lent[at], shift.reversed());

@@ -4,15 +4,16 @@
 //! time. So a position and the oldest entry tell whether anything between them is gone.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::policy::{FEED_DATABASE, Feed, Policies};
+use bailiwick_authority::transactions::{Key, TransactionId};
 use bailiwick_keyspace::stream::{EntryRange, Kept, References, Stream, Trim};
 use bailiwick_keyspace::{Aggregate, Entry, NewValue, PageNeeds, StreamId};
 
 use super::marks::{FLUSHES, START};
 use super::trim;
-use super::value::NewState;
+use super::value::{NewState, NewStates};
 use crate::author::Author;
 use crate::commands::context::held;
 use crate::commands::key_change::{KeyChange, class};
@@ -43,11 +44,48 @@ struct FeedEntry<'a> {
 
 /// Appends what was recorded since the last call, as one transaction.
 pub(crate) fn append_changes(ctx: &mut WriteContext<'_>) {
+    append_with(ctx, NewStates::new());
+}
+
+/// Like [`append_changes`], within a command that runs or commits several items. `across` is the name of
+/// an item that may use other groups too. Keys without one of the `states` are described as they are now.
+pub(crate) fn append_item(
+    ctx: &mut WriteContext<'_>,
+    across: Option<TransactionId>,
+    states: NewStates,
+) {
+    let key_changes = &ctx.counters.key_changes;
+    if !key_changes.is_feed_due() {
+        return;
+    }
+    if let Some(id) = across {
+        key_changes.note_transaction(id);
+    }
+    let selected = std::mem::replace(&mut ctx.database, FEED_DATABASE);
+    effects::run_recording(ctx, |ctx| append_with(ctx, states));
+    ctx.database = selected;
+}
+
+/// The keys whose states the entries for these changes are going to have, with their databases and the
+/// limits for their values.
+pub(crate) fn keys_to_describe(
+    policies: &Policies,
+    changes: &[KeyChange],
+) -> BTreeMap<(usize, Key), usize> {
+    let changes = changes.iter().filter(|it| it.is_for_feeds());
+    let described = changes.filter_map(|change| {
+        let max_bytes = Feed::of(policies, &change.key)?.rule.value_bytes?;
+        Some(((change.database, change.key.clone()), max_bytes as usize))
+    });
+    described.collect()
+}
+
+fn append_with(ctx: &mut WriteContext<'_>, states: NewStates) {
     let (key_changes, policies) = (&ctx.counters.key_changes, ctx.authority.policies().clone());
     let (changes, across) = key_changes.take_for_feeds();
     let across = across.map(|it| it.to_string());
     let mut entries = Vec::from_iter(changes.iter().filter_map(|it| FeedEntry::of(&policies, it)));
-    add_states(ctx, &mut entries);
+    add_states(ctx, &mut entries, states);
     entries.sort_by(|a, b| a.stream.cmp(&b.stream));
     // A writer with NOLOOP does not know that it has changed the stream.
     let author = key_changes.set_author(Author::default());
@@ -146,14 +184,19 @@ impl<'a> FeedEntry<'a> {
 
 /// Describes each key in the last of its entries, so that a script which changes a value many times
 /// pays for one copy.
-fn add_states(ctx: &WriteContext<'_>, entries: &mut [FeedEntry<'_>]) {
+fn add_states(ctx: &WriteContext<'_>, entries: &mut [FeedEntry<'_>], mut known: NewStates) {
     let (mut described, is_single) = (BTreeSet::new(), entries.len() == 1);
     for entry in entries.iter_mut().rev() {
         if let Some((key, max_bytes)) = entry.key.zip(entry.feed.and_then(|it| it.rule.value_bytes))
             && (is_single || described.insert((entry.database, key)))
         {
-            let stored = ctx.keyspace.entry(entry.database, key);
-            entry.state = Some(NewState::of(ctx, stored, max_bytes as usize));
+            let (database, max_bytes) = (entry.database, max_bytes as usize);
+            let earlier = (!known.is_empty()).then(|| known.remove(&(database, key.into())));
+            entry.state = Some(match earlier.flatten() {
+                // The rule may have changed since.
+                Some(state) => state.within(max_bytes),
+                None => NewState::of(ctx, ctx.keyspace.entry(database, key), max_bytes),
+            });
         }
     }
 }

@@ -15,10 +15,10 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::stream::Stream;
 use bytes::Bytes;
 
-pub(crate) use append::append_changes;
-pub(crate) use append::catch_up;
+pub(crate) use append::{append_changes, append_item, catch_up, keys_to_describe};
 pub(crate) use gap::check_position;
 pub(crate) use marks::{adopt_rules, around_flush, mark_thawed};
+pub(crate) use value::{NewState, NewStates};
 
 use super::authority::MALFORMED;
 use crate::commands::context::held;

@@ -2,7 +2,6 @@
 //!
 //! It replies with a digest of their replies, by which its sender checks that they are those of the run.
 
-use bailiwick_authority::policy::FEED_DATABASE;
 use bailiwick_authority::transactions::{
     CallReply, CallingItem, CallsHead, Key, KeyCall, TransactionId,
 };
@@ -14,9 +13,9 @@ use super::ShardCalls;
 use crate::commands::internal::authority::{MALFORMED, number};
 use crate::commands::internal::cross_group::calls::{callable, run_like};
 use crate::commands::internal::cross_group::part::KEYS_AT;
-use crate::commands::internal::feeds;
+use crate::commands::internal::feeds::{self, NewStates};
 use crate::commands::pages::{PageRequest, visit_requests};
-use crate::commands::{CommandError, CommandRef, Outcome, WriteContext, effects};
+use crate::commands::{CommandError, CommandRef, Outcome, WriteContext};
 
 /// The calls that a shard is going to log.
 #[derive(Default)]
@@ -128,14 +127,7 @@ fn run_items(
     for item in items {
         counters.begin_item(item.serial);
         digest = run(ctx, calls.split_off(..item.calls).ok_or(MALFORMED)?, digest)?;
-        if counters.key_changes.is_feed_due() {
-            if let Some(id) = item.across {
-                counters.key_changes.note_transaction(id);
-            }
-            let selected = std::mem::replace(&mut ctx.database, FEED_DATABASE);
-            effects::run_recording(ctx, feeds::append_changes);
-            ctx.database = selected;
-        }
+        feeds::append_item(ctx, item.across, NewStates::new());
         counters.effects.end_item();
     }
     run(ctx, calls, digest)

@@ -125,6 +125,8 @@ pub struct RehearsalSetup {
 pub struct Prediction {
     /// For each participant with called keys or listings; with sorted keys, and without replies.
     pub calls: BTreeMap<GroupId, CallList>,
+    /// For each call of a group, the index of the step that makes it.
+    pub calling_steps: BTreeMap<GroupId, Vec<usize>>,
     /// The keys that have to be lent, whatever their size.
     pub whole: BTreeSet<Key>,
     /// The keys that were found to be large.
@@ -544,10 +546,14 @@ impl Rehearsal {
             calls.entry(known.group).or_default().keys.push(key.clone());
         }
         calls.values_mut().for_each(|it| it.keys.sort_unstable());
-        for (group, call) in record.calls {
+        let mut calling_steps = BTreeMap::<GroupId, Vec<usize>>::new();
+        for (at, (group, call)) in record.calls.into_iter().enumerate() {
+            let step = record.step_starts.partition_point(|start| *start <= at) - 1;
+            calling_steps.entry(group).or_default().push(step);
             calls.entry(group).or_default().calls.push(call);
         }
         calls.remove(&self.setup.decider);
+        calling_steps.remove(&self.setup.decider);
         let large = self.keys.iter().filter(|it| it.1.is_large);
         let writes_stream =
             |call| parse_call(call).is_ok_and(|(it, _)| it.group == Group::Stream && it.is_write());
@@ -556,6 +562,7 @@ impl Rehearsal {
                 && self.setup.level.has(Feature::TIME_FLOORS)
                 && calls.values().flat_map(|it| &it.calls).any(writes_stream),
             calls,
+            calling_steps,
             whole: self.whole.clone(),
             large: large.map(|it| it.0.clone()).collect(),
             key_counts: self.key_counts(),

@@ -39,7 +39,9 @@ pub(super) enum Interruption {
 #[derive(Default)]
 pub(super) struct RunRecord {
     pub(super) calls: Vec<(GroupId, KeyCall)>,
-    /// Their size in memory, including rewound ones.
+    /// For each step that has begun, the number of calls before it.
+    pub(super) step_starts: Vec<usize>,
+    /// The size of the calls in memory, including rewound ones.
     pub(super) call_bytes: usize,
     /// For the groups that answer calls themselves.
     pub(super) cursors: BTreeMap<GroupId, TriedCursor>,
@@ -323,7 +325,9 @@ impl CallSource for RehearsedSource<'_> {
         let mut state = self.0.borrow_mut();
         state.end_step();
         state.step_began = state.rehearsal.tick();
-        state.record.used.push(Vec::new());
+        let record = &mut state.record;
+        record.used.push(Vec::new());
+        record.step_starts.push(record.calls.len());
     }
 
     fn place(&self, key: &[u8], scratch: &mut Keyspace) -> Result<KeyPlace, Stop> {
