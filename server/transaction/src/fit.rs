@@ -105,9 +105,7 @@ impl BatchClass {
         let mut fitter = Fitter::new(groups);
         keys.all(|key| {
             fitter.place(key).is_some_and(|it| {
-                !it.is_fed
-                    && it.within == self.within
-                    && (!it.is_far || self.far.contains(&it.group))
+                it.within == self.within && (!it.is_far || self.far.contains(&it.group))
             })
         })
     }
@@ -129,7 +127,7 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
     fn place(&mut self, key: &[u8]) -> Option<KeyPlace> {
         let (groups, policies) = (self.groups, self.policies.as_deref());
         let is_fed = policies.is_some_and(|it| it.concerns_feed(key));
-        if is_fed && (!groups.feeds_jointly() || policies?.is_like_feed_stream(key)) {
+        if is_fed && policies?.needs_lone_item(key, groups.level().has(Feature::ITEMIZED_BATCHES)) {
             return None;
         }
         let group =
@@ -202,14 +200,15 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
             scripts += usize::from(command.runs_script());
             bytes += step.args.iter().map(<[u8]>::len).sum::<usize>();
         }
-        // Only central steps have one name in the feeds of several groups.
+        // In a joint commit, only central steps have one name in the feeds of several shards.
         is_central |= has_fed_key
+            && self.groups.feeds_jointly()
             && fit.key_groups[first_key..]
                 .windows(2)
                 .any(|it| it[0] != it[1]);
         let has_key = fit.key_groups.len() > first_key;
         let is_too_large = bytes > MAX_ITEM_BYTES || fit.scripts + scripts > MAX_BATCH_SCRIPTS;
-        if !has_key || is_too_large || takes && has_fed_key || is_central && self.has_mixed_rules {
+        if !has_key || is_too_large || is_central && self.has_mixed_rules {
             return None;
         }
         fit.items += 1;

@@ -1,6 +1,8 @@
-//! Feeds: `alone` on a single node, `places` with prefixes of every kind, and `mirror` through faults.
+//! Feeds: `alone` on a single node, `places` with prefixes of every kind, `batches` with pipelines across
+//! groups, and `mirror` through faults.
 
 mod alone;
+mod batches;
 mod mirror;
 pub(crate) mod places;
 

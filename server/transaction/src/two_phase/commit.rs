@@ -148,7 +148,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             .into_iter()
             .zip(self.groups.send_releases(releases))
             .collect();
-        // A blocked move may take an element to a key without a lock, where the client could look for it.
+        // A blocked move and a feed change keys that have no lock, where the client could look.
         // INFO and client tracking do not wait for locks either, but should see a change of all keys,
         // which costs little within a region.
         let is_near = |it: &Assignment<'_>| self.groups.distance(it.group) != Distance::Far;
