@@ -85,6 +85,7 @@ fn a_transaction_takes_one_sync() {
         ("PING", Commit::TwoPhase, 0..=0),
         ("PREFIX SET '' MAXMEMORY 1gb", Commit::Joint, 50..=100),
         ("PING", Commit::TwoPhase, 0..=0),
+        ("PREFIX SET other: FEED log:{*}", Commit::TwoPhase, 0..=0),
     ] {
         assert!(client.call(rule).starts_with('+'), "{rule}");
         let (before, joint_before) = (syncs(), joint_commits(&mut client));
@@ -121,6 +122,29 @@ fn a_power_cut_undoes_nothing_that_a_client_or_a_checkpoint_has_seen() {
         assert!(!client.call(last).starts_with('-'));
         client = cut_power(&mut server);
         assert_eq!(client.call(&read), format!("*2|$1|{value}|$1|{value}"));
+    }
+
+    // A repeated release would give the entries of a feed other IDs.
+    client.run_all(&["PREFIX SET fed: FEED log:{*}"]);
+    let fed = format!("fed:{{{a}}} fed:{{{b}}}");
+    let listed = client.call("KEYS log:*");
+    let streams = Vec::from_iter(listed.split('|').skip(2).step_by(2));
+    let read_feed = format!(
+        "XREAD STREAMS {}{}",
+        streams.join(" "),
+        " 0".repeat(streams.len())
+    );
+    for write in [
+        format!("MSET fed:{{{a}}} 1 fed:{{{b}}} 1"),
+        format!("RENAME {fed}"),
+    ] {
+        Commit::TwoPhase.run(&mut client, [a, b], &[&write]);
+        client.run_all(&[&format!("EXISTS {fed}")]);
+        let entries = client.call(&read_feed);
+        assert!(entries.contains("|fed:"), "{entries}");
+        client = cut_power(&mut server);
+        client.run_all(&[&format!("EXISTS {fed}")]);
+        assert_eq!(client.call(&read_feed), entries, "{write}");
     }
 
     assert_eq!(client.call(&format!("DEL {a} {b}")), ":2");

@@ -66,7 +66,8 @@ pub use internal::block::{Blocked, Unblocked, run_waiting, timeout_of, wants_onl
 pub use internal::cross_group::{
     CrossGroupStep, GroupView, JointResult, JointStep, JointSteps, LocalGroups, PartCommand,
     Prediction, Progress, Rehearsal, RehearsalSetup, ShardCalls, WaitingShard, finds_keys,
-    is_listing, listed_head, may_narrow, needs_whole_groups, reaches_any, reply_extent,
+    is_listing, listed_head, may_add_to_feed, may_narrow, needs_whole_groups, reaches_any,
+    reply_extent,
 };
 pub(crate) use internal::cross_group::{
     carries_batch, finds_keys_to_read, needs_level_8, overwritten_keys, visit_batch_steps,

@@ -13,7 +13,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::consensus::{LogWrite, Member as MemberId};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Feature, Level, LogIndex, NodeId};
-use bailiwick_state_machine::commands::{CommandError, may_claim};
+use bailiwick_state_machine::commands::{CommandError, may_add_to_feed, may_claim};
 use bailiwick_state_machine::state::{
     MAX_DATABASES, ProposalHead, commands_of, examine_proposal, may_move_keys,
     refusing_long_replies,
@@ -338,7 +338,11 @@ impl Member {
         if let Some(index) = proposed {
             self.leading.level = level;
             let included = &admitted.own[..admitted.own.len() - due.len()];
-            let is_deferrable = taken == 0 && !built.has_work && self.may_defer(included, index);
+            // The first entry of a level removes expired keys, which feeds record.
+            let is_deferrable = taken == 0
+                && !built.has_work
+                && level == last_level
+                && self.may_defer(included, index);
             self.leading.deferrable = is_deferrable.then_some(index);
             if draft.housekeeping.clock_offset.is_some() {
                 self.time.note_offset_proposed();
@@ -362,17 +366,25 @@ impl Member {
     /// Whether these proposal batches, in the entry at `index`, show clients only what the settling
     /// of transactions would restore after a power cut.
     fn may_defer(&self, sequences: &[u64], index: LogIndex) -> bool {
-        let mut batches = sequences.iter().map(|it| self.proposal_batches.get(*it));
+        let batches = || sequences.iter().map(|it| self.proposal_batches.get(*it));
         if !self.replica.is_solo()
-            || !batches.all(|it| it.is_some_and(ProposalBatch::is_deferrable))
+            || !batches().all(|it| it.is_some_and(ProposalBatch::is_deferrable))
         {
             return false;
         }
         // A repeated release would neither serve the same waiter, nor add the same records to a feed.
         let state = self.shared.state.read();
+        let adds_records = || {
+            let mut proposals = batches().flatten().flat_map(|it| &it.proposals);
+            proposals.any(|it| {
+                it.request.has_command(|command, _, args| {
+                    may_add_to_feed(&state.authority, &command, args)
+                })
+            })
+        };
         state.applied.next() == index
             && state.waiters.is_empty()
-            && !state.authority.policies().has_feeds()
+            && !(state.authority.policies().has_feeds() && adds_records())
     }
 
     /// Whether a write may wait for a later sync even under `fsync always`, provided that all groups

@@ -1,15 +1,43 @@
 //! Brings the writes of a committed transaction into the keyspace, with their events and effects.
 
-use bailiwick_authority::authority::Place;
-use bailiwick_authority::transactions::{DatabaseChange, KeyWrite, PreparedEffects, WriteSet};
+use bailiwick_authority::authority::{Authority, Place};
+use bailiwick_authority::transactions::{
+    DatabaseChange, KeyWrite, PreparedEffects, TransactionId, Verdict, WriteSet,
+};
+use bailiwick_frame::Args;
 use bailiwick_ids::Feature;
-use bailiwick_keyspace::{Entry, Expiry, LOOK_AHEAD, NewValue};
+use bailiwick_keyspace::{Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue};
 
 use super::items::ItemReplay;
-use super::set_events;
+use super::{CrossGroupStep, set_events};
 use crate::commands::internal::feeds::{self, NewStates};
 use crate::commands::redis::flush;
-use crate::commands::{WriteContext, effects, expired};
+use crate::commands::{Command, WriteContext, effects, expired};
+
+/// Whether a request is a release that may add entries to a feed.
+#[must_use]
+pub fn may_add_to_feed(authority: &Authority, command: &Command, args: Args<'_>) -> bool {
+    if CrossGroupStep::of(command) != Some(CrossGroupStep::Release) {
+        return false;
+    }
+    let (id, policies) = (
+        args.get(1).and_then(TransactionId::parse),
+        authority.policies(),
+    );
+    let prepared = authority
+        .transactions
+        .prepared()
+        .find(|it| Some(it.0) == id);
+    let verdict = args.get(2).and_then(Verdict::decode);
+    let (Some((_, part)), Some((Verdict::Commit(changes), _))) = (prepared, verdict) else {
+        return false;
+    };
+    let has_changes = |set: &WriteSet| !set.writes.is_empty() || !set.events.is_empty();
+    let lent = || WriteSet::decode(changes, 0, Keyspace::MAX_DATABASES);
+    part.is_whole_group
+        || part.keys.iter().any(|key| policies.concerns_feed(key))
+            && (has_changes(&part.writes) || lent().is_none_or(|it| has_changes(&it)))
+}
 
 /// Applies the write sets of one transaction. `locked_ms` is the time since which their keys could not
 /// expire.

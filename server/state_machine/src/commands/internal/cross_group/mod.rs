@@ -53,6 +53,7 @@ use bailiwick_keyspace::{Entry, Keyspace};
 use bytes::Bytes;
 
 pub(crate) use batch::{carries_batch, visit_batch_steps};
+pub use install::may_add_to_feed;
 pub(crate) use joint::visit_logged_calls;
 pub use joint::{JointResult, JointStep, JointSteps, ShardCalls, WaitingShard};
 pub(crate) use levels::needs_level_8;
