@@ -160,8 +160,13 @@ impl Gatherer<'_> {
     }
 
     fn may_read_copy(&self, command: CommandRef, args: Args<'_>) -> bool {
-        let policies = self.caller.node.core.policies();
-        let has_readers = |at| policies.readers(args.arg(at)).is_some();
+        let core = &self.caller.node.core;
+        let policies = core.policies();
+        // Only the readers of this node's own region answer its clients.
+        let has_readers = |at| {
+            let rule = policies.readers(args.arg(at));
+            rule.is_some_and(|(_, it)| it.regions.iter().any(|it| it == core.region()))
+        };
         self.caller.client.has(ClientFlag::Readonly)
             || policies.has_readers() && command.keys.indexes(args).any(has_readers)
     }
