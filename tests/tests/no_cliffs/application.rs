@@ -1,10 +1,12 @@
 //! The client whose pipelines are counted.
 
-use std::thread;
 use std::time::Duration;
+use std::{mem, thread};
 
+use anyhow::Result;
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Address, Client, request};
+use bailiwick_harness::server::wait_until;
 
 use super::site::Site;
 use super::workloads::{Digests, Step, Workload, short_lived_fields};
@@ -25,10 +27,12 @@ pub(super) struct Habits {
     pub(super) lets_fields_expire: bool,
 }
 
-/// The connection of one cell.
+/// The connections of one cell.
 pub(super) struct Application {
     client: Client,
-    lets_fields_expire: bool,
+    /// Those that it used before. They stay open for their pushes.
+    earlier: Vec<Client>,
+    habits: Habits,
     /// The requests of its workloads so far.
     pub(super) sent: Vec<Step>,
     /// The pushes that it has received.
@@ -37,29 +41,42 @@ pub(super) struct Application {
     pub(super) round: u64,
 }
 
-impl Application {
-    pub(super) fn connect(site: &Site, habits: Habits) -> Self {
-        let mut client = match habits.uses_tls {
+impl Habits {
+    fn connect(&self, site: &Site) -> Client {
+        let mut client = match self.uses_tls {
             true => site.connect_by_tls(),
             false => Client::connect(&Address::Tcp(site.address())).unwrap(),
         };
         client.hello(Protocol::Resp3).unwrap();
-        let mut application = Self {
-            client,
-            lets_fields_expire: habits.lets_fields_expire,
+        for line in &self.greeting {
+            client.send(&request(line.split(' '))).unwrap();
+            assert_eq!(client.read_raw().unwrap(), b"+OK\r\n", "{line}");
+        }
+        client
+    }
+}
+
+impl Application {
+    pub(super) fn connect(site: &Site, habits: Habits) -> Self {
+        Self {
+            client: habits.connect(site),
+            earlier: Vec::new(),
+            habits,
             sent: Vec::new(),
             pushes: Vec::new(),
             round: 0,
-        };
-        for line in habits.greeting {
-            application.exchange(&[Step::new(line, "+OK")]);
         }
-        application
+    }
+
+    /// Continues on a new connection.
+    pub(super) fn reconnect(&mut self, site: &Site) {
+        let next = self.habits.connect(site);
+        self.earlier.push(mem::replace(&mut self.client, next));
     }
 
     /// Does what precedes the pipelines of a workload, and is not counted.
     pub(super) fn prepare(&mut self) {
-        if self.lets_fields_expire {
+        if self.habits.lets_fields_expire {
             self.exchange(&short_lived_fields());
             thread::sleep(FIELD_LIFE);
         }
@@ -70,7 +87,7 @@ impl Application {
         let mut steps = workload.pipeline(round, digests);
         // The next pipeline meets fields that have expired since the last entry. Their removal may
         // be an entry too, so doing this in every round could use up the whole limit.
-        let adds_fields = self.lets_fields_expire && workload.writes() && round % 2 == 1;
+        let adds_fields = self.habits.lets_fields_expire && workload.writes() && round % 2 == 1;
         if adds_fields {
             steps.extend(short_lived_fields());
         }
@@ -89,6 +106,7 @@ impl Application {
 
     /// Writes the [`end_key`](Self::end_key), which tells observers that they have seen everything.
     pub(super) fn finish(&mut self) {
+        self.await_releases();
         let key = self.end_key();
         self.exchange(&[Step::new(&format!("SET {key} 1"), "+OK")]);
     }
@@ -99,13 +117,24 @@ impl Application {
         self.read_reply()
     }
 
-    /// Waits until a push has named a key.
-    pub(super) fn await_push_of(&mut self, key: &str) {
+    /// Waits until a push on any of its connections has named a key.
+    pub(super) fn await_push_of(&mut self, key: &str) -> Result<()> {
         let name = format!("|{key}|");
-        while !self.pushes.iter().any(|it| it.contains(&name)) {
-            let push = self.read();
-            self.pushes.push(push);
-        }
+        wait_until(&format!("a push names {key}"), || {
+            self.call("PING");
+            for at in 0..self.earlier.len() {
+                mem::swap(&mut self.client, &mut self.earlier[at]);
+                self.call("PING");
+                mem::swap(&mut self.client, &mut self.earlier[at]);
+            }
+            self.pushes.iter().any(|it| it.contains(&name))
+        })
+    }
+
+    /// A group may apply and report its part of a transaction after the reply.
+    pub(super) fn await_releases(&mut self) {
+        let reply = self.call("WAIT 0 0");
+        assert!(reply.starts_with(':'), "{reply}");
     }
 
     fn exchange(&mut self, steps: &[Step]) {

@@ -114,7 +114,7 @@ impl Feature for Tracking {
     fn prove(&mut self, _: &mut Site, application: &mut Application) -> Result<()> {
         // The workloads read and write these: by commands, in transactions and by scripts.
         for key in ["app:0:session", "app:0:hits", "app:0:calls"] {
-            application.await_push_of(key);
+            application.await_push_of(key)?;
         }
         let pushes = read_to_end_of(&mut self.0, application).concat();
         for key in COUNTERS {
@@ -221,26 +221,46 @@ struct Feed;
 
 impl Feed {
     fn start(site: &mut Site) -> Box<dyn Feature> {
-        site.admin.run_all(&["PREFIX SET app: FEED changes VALUES"]);
+        let stream = if site.is_spread {
+            "changes:{*}"
+        } else {
+            "changes"
+        };
+        let rule = format!("PREFIX SET app: FEED {stream} VALUES");
+        site.admin.run_all(&[&rule]);
         Box::new(Self)
+    }
+
+    /// Reads and removes all streams. The next change creates its stream again.
+    fn take_entries(site: &mut Site) -> String {
+        let listed = site.admin.call("KEYS changes*");
+        let streams = Vec::from_iter(listed.split('|').skip(2).step_by(2));
+        if streams.is_empty() {
+            return String::new();
+        }
+        let (names, positions) = (streams.join(" "), " 0".repeat(streams.len()));
+        let entries = site
+            .admin
+            .call(&format!("XREAD STREAMS {names}{positions}"));
+        site.admin.run_all(&[&format!("DEL {names}")]);
+        entries
     }
 }
 
 impl Feature for Feed {
     fn prove(&mut self, site: &mut Site, _: &mut Application) -> Result<()> {
-        let entries = site.admin.call("XRANGE changes - +");
+        let entries = Self::take_entries(site);
         for key in COUNTERS {
             let change = format!("|incrby|$3|key|{}|", bulk(key));
             let count = entries.matches(&change).count() as u64;
             ensure!(count == ROUNDS, "{count} changes of {key}");
         }
-        site.admin.run_all(&["XTRIM changes MAXLEN 0"]);
         Ok(())
     }
 
     fn stop(self: Box<Self>, site: &mut Site) {
-        site.admin
-            .run_all(&["PREFIX SET app: FEED NO", "DEL changes"]);
+        site.admin.run_all(&["PREFIX SET app: FEED NO"]);
+        Self::take_entries(site);
     }
 }
 

@@ -6,6 +6,10 @@
 //!
 //! Nothing is timed. The counts are sums over several pipelines, each of which fits into one read of
 //! the node. If one is divided nevertheless, it costs one more entry, which the factor allows.
+//!
+//! With several groups, the node itself goes by time in two ways. A connection whose scripts were slow
+//! keeps them out of batches, so each pipeline has a new connection. And a stall of the machine makes
+//! a batch give up, so each pipeline counts with the cost of the median one. A cliff shows in all.
 
 mod application;
 mod features;
@@ -45,6 +49,16 @@ fn through_a_follower() {
     check(Site::follower(), 0..FEATURES.len());
 }
 
+#[test]
+fn on_shards() {
+    check(Site::shards(), 0..READ_REPLICA);
+}
+
+#[test]
+fn on_spread_keys() {
+    check(Site::spread(), 0..FEATURES.len());
+}
+
 /// Checks each of these rows of [`FEATURES`] by itself, and together with each row above it.
 fn check(mut site: Site, rows: Range<usize>) {
     let _core = cores::take();
@@ -54,10 +68,12 @@ fn check(mut site: Site, rows: Range<usize>) {
         cells: 0,
         failures: Vec::new(),
     };
-    let plain = matrix.run_cell("no feature", &mut []);
     // Otherwise twice as much would be no limit, or the counters would not count.
-    let least = Workload::ALL.map(|it| Cost::of_commits(ROUNDS * u64::from(it.writes())));
-    matrix.compare("no feature", plain, least);
+    let least = Workload::ALL.map(|it| match it.writes() {
+        true => matrix.site.commit.times(ROUNDS),
+        false => matrix.site.reads.times(ROUNDS),
+    });
+    let plain = matrix.check_cell("no feature", &mut [], least);
     for (plain, least) in plain.iter().zip(least) {
         assert!(least.is_within(*plain), "{plain}, but expected {least}");
     }
@@ -65,13 +81,11 @@ fn check(mut site: Site, rows: Range<usize>) {
     for row in rows {
         let (name, start) = FEATURES[row];
         let mut feature = start(&mut matrix.site);
-        let costs = matrix.run_cell(name, &mut [&mut *feature]);
-        matrix.compare(name, costs, plain);
+        matrix.check_cell(name, &mut [&mut *feature], plain);
         for (other_name, start_other) in &FEATURES[..row] {
             let name = format!("{name} and {other_name}");
             let mut other = start_other(&mut matrix.site);
-            let costs = matrix.run_cell(&name, &mut [&mut *feature, &mut *other]);
-            matrix.compare(&name, costs, plain);
+            matrix.check_cell(&name, &mut [&mut *feature, &mut *other], plain);
             other.stop(&mut matrix.site);
         }
         feature.stop(&mut matrix.site);
@@ -95,6 +109,13 @@ struct Matrix {
 }
 
 impl Matrix {
+    /// Runs a cell, and notes a failure unless it is within the limits.
+    fn check_cell(&mut self, name: &str, features: &mut [&mut dyn Feature], plain: Costs) -> Costs {
+        let costs = self.run_cell(name, features);
+        self.failures.extend(excesses(name, costs, plain));
+        costs
+    }
+
     /// Runs all workloads with these features, which have been started.
     fn run_cell(&mut self, name: &str, features: &mut [&mut dyn Feature]) -> Costs {
         let mut habits = Habits::default();
@@ -105,6 +126,16 @@ impl Matrix {
 
         let costs = Workload::ALL.map(|workload| {
             application.prepare();
+            if self.site.is_spread {
+                let costs = rounds.clone().map(|round| {
+                    application.reconnect(&self.site);
+                    let before = self.site.totals();
+                    application.run(workload, round, &self.digests);
+                    application.await_releases();
+                    self.site.cost_since(&before)
+                });
+                return Cost::median(costs.collect()).times(ROUNDS);
+            }
             let before = self.site.totals();
             for round in rounds.clone() {
                 application.run(workload, round, &self.digests);
@@ -122,18 +153,18 @@ impl Matrix {
         }
         costs
     }
+}
 
-    /// Notes the workloads that cost more than twice as much as in `plain`.
-    fn compare(&mut self, name: &str, costs: Costs, plain: Costs) {
-        for ((workload, cost), plain) in Workload::ALL.into_iter().zip(costs).zip(plain) {
-            let limit = Cost {
-                entries: 2 * plain.entries + BACKGROUND,
-                syncs: 2 * plain.syncs + BACKGROUND,
-            };
-            if !cost.is_within(limit) {
-                let line = format!("{workload:?} with {name}: {cost}, instead of {plain}");
-                self.failures.push(line);
-            }
+/// A line for each workload that costs more than twice as much as in `plain`.
+fn excesses(name: &str, costs: Costs, plain: Costs) -> Vec<String> {
+    let mut lines = Vec::new();
+    for ((workload, cost), plain) in Workload::ALL.into_iter().zip(costs).zip(plain) {
+        let limit = Cost::new(2 * plain.entries + BACKGROUND, 2 * plain.syncs + BACKGROUND);
+        if !cost.is_within(limit) {
+            lines.push(format!(
+                "{workload:?} with {name}: {cost}, instead of {plain}"
+            ));
         }
     }
+    lines
 }

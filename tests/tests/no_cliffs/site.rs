@@ -1,5 +1,6 @@
 //! The nodes on which the workloads run, and what their logs have done.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -8,6 +9,7 @@ use bailiwick_harness::client::{Address, Client};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::ports::free_address;
+use bailiwick_harness::server::wait_until;
 
 use crate::monitoring::scrape::Scrape;
 use crate::tls::node::{TlsNode, connect};
@@ -18,6 +20,13 @@ pub(super) const FAR: &str = "far";
 /// Clients need no certificate, and metrics no TLS.
 const TLS_FLAGS: [&str; 4] = ["--tls-auth-clients", "no", "--http-tls", "no"];
 
+/// The slots of one of two groups, less the difference that the planner tolerates.
+const NEARLY_HALF: u64 = 16384 / 2 * 97 / 100;
+
+/// Number of transactions in a pipeline of reads that run scripts on keys of both groups. These take
+/// locks, each by itself.
+const LOGGED_READS: u64 = 2;
+
 /// Work of a log.
 #[derive(Clone, Copy)]
 pub(super) struct Cost {
@@ -26,11 +35,18 @@ pub(super) struct Cost {
 }
 
 impl Cost {
-    pub(super) fn of_commits(count: u64) -> Self {
-        Self {
-            entries: count,
-            syncs: count,
-        }
+    pub(super) const fn new(entries: u64, syncs: u64) -> Self {
+        Self { entries, syncs }
+    }
+
+    /// Of two middle ones, this is the greater.
+    pub(super) fn median(mut costs: Vec<Self>) -> Self {
+        costs.sort_unstable_by_key(|it| (it.entries, it.syncs));
+        costs[costs.len() / 2]
+    }
+
+    pub(super) fn times(self, factor: u64) -> Self {
+        Self::new(factor * self.entries, factor * self.syncs)
     }
 
     pub(super) fn is_within(self, limit: Self) -> bool {
@@ -48,6 +64,12 @@ impl fmt::Display for Cost {
 pub(super) struct Site {
     /// A connection of the default user to that node.
     pub(super) admin: Lines,
+    /// The least that a pipeline of writes costs.
+    pub(super) commit: Cost,
+    /// The same for a pipeline of reads.
+    pub(super) reads: Cost,
+    /// True if the keys are divided among groups by their slots.
+    pub(super) is_spread: bool,
     nodes: Nodes,
 }
 
@@ -68,13 +90,12 @@ enum Nodes {
 impl Site {
     /// A node without a cluster.
     pub(super) fn alone() -> Self {
-        let http = free_address().unwrap();
-        let port = http.port().to_string();
-        let node = TlsNode::start(&[&TLS_FLAGS[..], &["--http-port", &port]].concat()).unwrap();
-        let mut admin = node.server.lines();
-        assert_eq!(admin.call("CONFIG SET fsync always"), "+OK");
-        let nodes = Nodes::Alone { node, http };
-        Self { admin, nodes }
+        Self::node(&[])
+    }
+
+    /// Such a node with two shards. Their entries share a sync.
+    pub(super) fn shards() -> Self {
+        Self::node(&["--shards", "2"]).spread_over(["shard-1", "shard-2"], Cost::new(2, 1))
     }
 
     /// The member of a group of one.
@@ -86,6 +107,26 @@ impl Site {
     /// one could lag, and then sync several entries at once or during the next count.
     pub(super) fn follower() -> Self {
         Self::cluster(Options::direct(3).steady())
+    }
+
+    /// The only member of two groups. Since it has a peer, they commit in two phases: one prepares, and
+    /// the other decides. A Redis replica needs a node that has all groups.
+    pub(super) fn spread() -> Self {
+        let mut options = Options::direct(2);
+        options.tables = "[[group]]\nname = 'other'\nnodes = [1]\n\
+                          [[prefix]]\nprefix = ''\nspread = ['root', 'other']\n"
+            .to_owned();
+        Self::cluster(options).spread_over(["other", "root"], Cost::new(2, 2))
+    }
+
+    fn node(arguments: &[&str]) -> Self {
+        let http = free_address().unwrap();
+        let port = http.port().to_string();
+        let arguments = [&TLS_FLAGS[..], &["--http-port", &port], arguments].concat();
+        let node = TlsNode::start(&arguments).unwrap();
+        let mut admin = node.server.lines();
+        assert_eq!(admin.call("CONFIG SET fsync always"), "+OK");
+        Self::new(admin, Nodes::Alone { node, http })
     }
 
     /// Starts a cluster whose last node is [`FAR`], and whose other nodes are its group.
@@ -102,15 +143,36 @@ impl Site {
         let cluster = Cluster::start(&options).unwrap();
         let leader = cluster.wait_for_leader().unwrap();
         let serving = cluster.group().find(|it| *it != leader).unwrap_or(leader);
+        let admin = cluster.lines(serving);
+        let nodes = Nodes::Cluster {
+            cluster,
+            authority,
+            serving,
+            leader,
+        };
+        Self::new(admin, nodes)
+    }
+
+    fn new(admin: Lines, nodes: Nodes) -> Self {
         Self {
-            admin: cluster.lines(serving),
-            nodes: Nodes::Cluster {
-                cluster,
-                authority,
-                serving,
-                leader,
-            },
+            admin,
+            commit: Cost::new(1, 1),
+            reads: Cost::new(0, 0),
+            is_spread: false,
+            nodes,
         }
+    }
+
+    /// Waits until each of these groups has half of the slots, and keeps them there. Moves take entries.
+    fn spread_over(mut self, groups: [&str; 2], commit: Cost) -> Self {
+        let is_balanced = || {
+            let slots = settled_slots(&mut self.admin);
+            (groups.iter()).all(|group| slots.get(*group).is_some_and(|it| *it >= NEARLY_HALF))
+        };
+        wait_until("the slots have moved", is_balanced).unwrap();
+        self.admin.run_all(&["CLUSTER PLAN PAUSE"]);
+        (self.commit, self.reads, self.is_spread) = (commit, commit.times(LOGGED_READS), true);
+        self
     }
 
     /// The plain port of the application's node.
@@ -172,7 +234,7 @@ impl Site {
 
     /// The most that the log of any member has done since these [`totals`](Self::totals).
     pub(super) fn cost_since(&self, before: &[Cost]) -> Cost {
-        let mut most = Cost::of_commits(0);
+        let mut most = Cost::new(0, 0);
         for (now, before) in self.totals().into_iter().zip(before) {
             most.entries = most.entries.max(now.entries - before.entries);
             most.syncs = most.syncs.max(now.syncs - before.syncs);
@@ -189,4 +251,23 @@ impl Site {
             assert_eq!(cluster.wait_for_leader().unwrap(), *leader);
         }
     }
+}
+
+/// The number of slots of each group, without those that are moving.
+fn settled_slots(admin: &mut Lines) -> BTreeMap<String, u64> {
+    let reply = admin.call("CLUSTER STATUS");
+    let text = reply.split_once('|').map_or("", |it| it.1);
+    let status = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
+    let runs = status["prefixes"][0]["spread"]["ranges"].as_array();
+    let mut slots = BTreeMap::new();
+    for run in runs
+        .into_iter()
+        .flatten()
+        .filter(|it| it["moving_to"].is_null())
+    {
+        let [first, last] = ["first_slot", "last_slot"].map(|it| run[it].as_u64().unwrap());
+        let group = run["group"].as_str().unwrap().to_owned();
+        *slots.entry(group).or_default() += last + 1 - first;
+    }
+    slots
 }

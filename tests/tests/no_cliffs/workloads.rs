@@ -2,7 +2,7 @@
 //!
 //! All keys begin with `app:`. A pipeline does the same for several accounts. Requests with several
 //! keys share none of them with other requests, since a cluster would end the proposal there even
-//! without a feature.
+//! without a feature. For the same reason, no script is called by its SHA-1 after it was sent as text.
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -22,6 +22,7 @@ const LIMITER: &str = "local n = redis.call('incr', KEYS[1]) \
     redis.call('expire', KEYS[1], ARGV[1]) return n";
 const ENQUEUE: &str = "redis.call('rpush', KEYS[1], ARGV[1]) \
     redis.call('publish', 'app:news', ARGV[1]) return redis.call('llen', KEYS[1])";
+const VALUE_OF: &str = "return redis.call('GET', KEYS[1])";
 const MOVE_POINT: &str = "redis.call('decr', KEYS[1]) return redis.call('incr', KEYS[2])";
 const NAME_OF: &str = "return redis.call('hget', KEYS[1], 'name')";
 const LIBRARY: &str = "#!lua name=app\\n\
@@ -74,6 +75,10 @@ pub(super) fn prepare(admin: &mut Lines) -> Digests {
         let reply = admin.call(&format!("SCRIPT LOAD \"{text}\""));
         reply.strip_prefix("$40|").expect(&reply).to_owned()
     };
+    // Shards run only stored scripts in a joint commit.
+    load(LIMITER);
+    load(MOVE_POINT);
+    load(VALUE_OF);
     Digests {
         enqueue: load(ENQUEUE),
         name_of: load(NAME_OF),
@@ -200,7 +205,7 @@ fn scripts(key: &str, round: u64, Digests { enqueue, name_of }: &Digests) -> Vec
         step!("EVAL 1 {key}:rate 3600" => ":{round}").with_script(LIMITER),
         step!("GET {key}:rate" => "{shown}"),
         step!("EVALSHA {enqueue} 1 {key}:jobs {round}" => ":1"),
-        step!("EVAL_RO 1 {key}:profile" => "$3|ada").with_script(NAME_OF),
+        step!("EVAL_RO 1 {key}:rate" => "{shown}").with_script(VALUE_OF),
         step!("LPOP {key}:jobs" => "{shown}"),
         step!("EVALSHA {name_of} 1 {key}:profile" => "$3|ada"),
         step!("EVAL 2 {key}:giver {key}:taker" => ":{round}").with_script(MOVE_POINT),
