@@ -15,6 +15,7 @@ use bailiwick_state_machine::commands::{
 };
 use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, fit};
 
+use super::sent_scripts::SentScripts;
 use super::{Gatherer, is_multi};
 use crate::clients::ClientFlag;
 use crate::connection::routing::node_groups::NodeGroups;
@@ -103,9 +104,9 @@ impl Gatherer<'_> {
     /// Adds items from `at` on. Returns how many a batch needs to be worth its commits: the group has
     /// to change twice, or an item has to span groups.
     fn add_batchable(&mut self, request: &mut ProposalRequest, mut at: usize) -> usize {
-        let (mut least_items, mut changes, mut has_eval) = (usize::MAX, 0, false);
+        let (mut least_items, mut changes, mut sent) = (usize::MAX, 0, SentScripts::default());
         let mut last = Route::To(request.target);
-        if !(request.items.iter()).all(|it| self.suits_batch(request, it, last, &mut has_eval)) {
+        if !(request.items.iter()).all(|it| self.suits_batch(request, it, last, &mut sent)) {
             return least_items;
         }
         let end = request
@@ -116,7 +117,7 @@ impl Gatherer<'_> {
             && let Some((item, route)) = self.item_at(request, at)
             && !matches!(route, Route::To(Target::Open(_)))
             && !matches!(item, Item::Command { command, .. } if command.keys == Keys::None)
-            && self.suits_batch(request, &item, route, &mut has_eval)
+            && self.suits_batch(request, &item, route, &mut sent)
         {
             changes += usize::from(route != last);
             if changes >= 2 || route == Route::Several {
@@ -130,19 +131,20 @@ impl Gatherer<'_> {
         least_items
     }
 
-    /// Whether an item loses nothing in a batch. `has_eval` says that an earlier one loads a script,
-    /// which could not be supplied to an `EVALSHA` in advance.
+    /// Whether an item loses nothing in a batch. `sent` has the scripts of the earlier ones.
     fn suits_batch(
         &self,
         request: &ProposalRequest,
         item: &Item,
         route: Route,
-        has_eval: &mut bool,
+        sent: &mut SentScripts,
     ) -> bool {
         let mut suits = |command: CommandRef, args: Args<'_>| {
             if command.runs_script() {
-                *has_eval |= command.script_call() == Some(ScriptCall::Text);
-                if *has_eval && command.script_name(args).is_some()
+                if command.script_call() == Some(ScriptCall::Text) {
+                    sent.add(args.arg(1));
+                }
+                if command.script_name(args).is_some_and(|it| sent.has(it))
                     || route != Route::Several && self.routing.resumption.slow_script_proposals > 0
                 {
                     return false;

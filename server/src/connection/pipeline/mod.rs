@@ -7,6 +7,7 @@ mod reply_forecast;
 pub(super) mod reply_room;
 pub(super) mod resumption;
 pub(super) mod scatter;
+mod sent_scripts;
 mod whole_transaction;
 
 use std::ops::{Deref, DerefMut};
