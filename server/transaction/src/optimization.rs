@@ -18,16 +18,12 @@ pub enum Optimization {
     Batches,
     JointShares,
     JointSteps,
-    /// Joint steps are tried rarely while their rounds are cancelled.
-    RarerSteps,
     /// Short pipelines with scripts are rarely batched while batches return them.
     ShortScriptsApart,
     /// Slow scripts of one group stay out of batches.
     SlowScriptsApart,
     /// A lane waits for the clients that it has just answered.
     Linger,
-    /// The group of a key that many items of a batch write is its decider.
-    HotDecider,
     /// `_FORGET` waits for another write to its group.
     LateForget,
     /// A script that has scattered is expected to do so again.
@@ -44,17 +40,15 @@ pub enum Optimization {
 
 impl Optimization {
     /// All of them, with their names.
-    pub const ALL: [(Self, &str); 16] = [
+    pub const ALL: [(Self, &str); 14] = [
         (Self::Snapshots, "snapshots"),
         (Self::LocalReads, "local-reads"),
         (Self::Batches, "batches"),
         (Self::JointShares, "joint-shares"),
         (Self::JointSteps, "joint-steps"),
-        (Self::RarerSteps, "rarer-steps"),
         (Self::ShortScriptsApart, "short-scripts-apart"),
         (Self::SlowScriptsApart, "slow-scripts-apart"),
         (Self::Linger, "linger"),
-        (Self::HotDecider, "hot-decider"),
         (Self::LateForget, "late-forget"),
         (Self::ScriptHabits, "script-habits"),
         (Self::VerdictHints, "verdict-hints"),

@@ -14,7 +14,6 @@ use tokio::sync::Notify;
 use super::key_turns::KeyTurns;
 use super::submission::Submission;
 use crate::fit::{BatchClass, MAX_BATCH_BYTES, MAX_BATCH_SCRIPTS, MAX_BATCH_STEPS};
-use crate::payoff::Payoff;
 
 /// What the transactions of a node wait in.
 #[derive(Default)]
@@ -22,8 +21,6 @@ pub struct Lanes {
     queues: Mutex<BTreeMap<LaneKey, Vec<Submission>>>,
     arrivals: Notify,
     pub(super) key_turns: Arc<KeyTurns>,
-    /// Whether central steps should try a joint commit first.
-    pub(super) steps_payoff: Mutex<Payoff>,
     /// Held during a joint commit, since those of different lanes would cancel each other.
     pub(super) round_turn: tokio::sync::Mutex<()>,
 }

@@ -9,7 +9,6 @@ use bailiwick_group::proposal::Proposal;
 use super::NodeAccess;
 use super::submission::{JointWork, Report, Submission};
 use crate::joint::{Round, RoundWork, steps};
-use crate::optimization::Optimization;
 use crate::waits::unless;
 
 /// Time after which a round no longer keeps the lanes waiting.
@@ -19,16 +18,8 @@ const LONGEST_ROUND: Duration = Duration::from_millis(100);
 /// share a two-phase commit.
 pub(super) async fn commit(node: &impl NodeAccess, batch: &mut Vec<Submission>) {
     let shows_order = node.shows_order();
-    let has_steps = batch.iter().any(|it| matches!(it.joint, JointWork::Steps));
-    let may_skip = has_steps && node.uses(Optimization::RarerSteps);
-    if !may_skip || node.lanes().steps_payoff.lock().is_worth_trying() {
-        let taken = batch.extract_if(.., |it| !matches!(it.joint, JointWork::None));
-        let refused = run(node, Vec::from_iter(taken), shows_order).await;
-        if has_steps {
-            node.lanes().steps_payoff.lock().note(refused.is_empty());
-        }
-        batch.extend(refused);
-    }
+    let taken = Vec::from_iter(batch.extract_if(.., |it| !matches!(it.joint, JointWork::None)));
+    batch.extend(run(node, taken, shows_order).await);
     if shows_order {
         // Two phases would show the items group by group, so pipelines run piece by piece instead.
         for pipeline in batch.extract_if(.., |it| it.fit.items > 1) {

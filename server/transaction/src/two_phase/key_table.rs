@@ -118,11 +118,4 @@ impl<'a> KeyTable<'a> {
             change(&mut self.keys[mention.key]);
         }
     }
-
-    /// The group of the most used written key, if a quarter of so many items, and two, name it.
-    pub(super) fn hot_group(&self, items: usize) -> Option<GroupId> {
-        let shared = self.keys.iter().filter(|it| it.is_written && it.users > 1);
-        let hottest = shared.max_by_key(|it| it.users)?;
-        (4 * hottest.users as usize >= items).then_some(hottest.group)
-    }
 }

@@ -32,7 +32,6 @@ use super::predicting::Predictor;
 use super::residency;
 use crate::access::{Distance, GroupAccess};
 use crate::census::Census;
-use crate::optimization::Optimization;
 use crate::request::TransactionRequest;
 use crate::split::{StepSplit, by_place, words_for};
 use bailiwick_cluster::routing::retry_policy::{SCRIPT_IN_OPEN, knows_better};
@@ -310,18 +309,13 @@ impl<'a> TransactionPlan<'a> {
             false => forced,
         };
         let decider = forced.unwrap_or_else(|| {
-            // A decider lends nothing. It also takes no locks, so a hot key stays available.
+            // A decider lends nothing.
             let large = table
                 .keys
                 .iter()
                 .filter(|it| it.is_large)
                 .map(|it| it.group);
-            let hot = || {
-                groups
-                    .uses(Optimization::HotDecider)
-                    .then(|| table.hot_group(request.items.len()))?
-            };
-            let preferred = large.min_by_key(|it| groups.distance(*it)).or_else(hot);
+            let preferred = large.min_by_key(|it| groups.distance(*it));
             choose_decider(groups, candidates, preferred, !is_logged)
         });
         let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))

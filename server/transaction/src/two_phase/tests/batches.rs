@@ -264,14 +264,14 @@ fn a_setback_returns_only_the_items_that_it_concerns() {
 }
 
 #[test]
-fn an_unknown_decision_of_the_hot_keys_group_returns_and_aborts_nothing() {
-    let groups = TroubledGroups::new((NEAR, "_DECIDE"), Mishap::Fails(CommandError::UNCERTAIN), 1);
-    let (outcomes, _) = run_pipelines(&groups, ["INCR here:a; INCR near:n", "INCR near:n"]);
+fn an_unknown_decision_returns_and_aborts_nothing() {
+    let groups = TroubledGroups::new((HERE, "_DECIDE"), Mishap::Fails(CommandError::UNCERTAIN), 1);
+    let (outcomes, _) = run_pipelines(&groups, ["INCR near:a; INCR here:n", "INCR here:n"]);
     for (outcome, count) in outcomes.iter().zip([2, 1]) {
         assert!(outcome.is_uncertain);
         assert_eq!((outcome.answered, outcome.failures.len()), (count, count));
     }
-    assert_eq!(outcomes[1].involved, [NEAR]);
+    assert_eq!(outcomes[1].involved, [HERE]);
     assert!(groups.has_locks());
 }
 
@@ -294,7 +294,6 @@ fn an_item_that_does_not_fit_ends_the_prefix_and_leaves_its_class_alone() {
 
 #[test]
 fn long_replies_return_their_items_before_the_decision() {
-    // The hot key makes its group the decider.
     let hot = ["INCR here:n"; 20].join("; ");
     for (key, reads, answered) in [("here:v", 2, 3), ("here:v", 9, 0), ("near:v", 17, 0)] {
         let groups = InstantGroups::new();
