@@ -24,7 +24,7 @@ pub struct Terms {
     pub met: Option<Vec<u8>>,
     /// True if its only item is not to share a commit.
     pub stays_alone: bool,
-    /// The [`fit`] of its items, if that is known. Several items need to fit.
+    /// The [fit](fit()) of its items, if that is known. Several items need to fit.
     pub fit: Option<BatchFit>,
 }
 

@@ -14,7 +14,7 @@ use bailiwick_frame::Args;
 use super::{CommandError, CommandRef, Flag, Outcome};
 use crate::acl::Reason;
 
-/// Commands, keys and channels that were denied to scripts, each behind its [step](Calls::begin_step).
+/// Commands, keys and channels that were denied to scripts, each behind its [step](ShownCall::step).
 pub type DeniedCalls = Vec<(usize, (Reason, Vec<u8>))>;
 
 /// The keys that scripts have read; `None` if they are unknown, or too many.
@@ -80,7 +80,7 @@ pub struct ScriptCalls {
 /// A command that a script has called.
 #[derive(Clone, Debug)]
 pub struct ShownCall {
-    /// See [`Calls::begin_step`].
+    /// The index of its script in a transaction across groups; 0 outside of these.
     pub step: usize,
     pub database: usize,
     pub words: Vec<Box<[u8]>>,

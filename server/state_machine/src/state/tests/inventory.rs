@@ -25,6 +25,7 @@ const DECODERS: [&str; 5] = [
 /// Their callers, with the transfers that these implement.
 const RECEIVERS: &[(&str, &[KeyTransfer])] = &[
     ("commands/internal/authority.rs", &[Move, ChildMove]),
+    ("commands/internal/cross_group/install.rs", &[Verdict]),
     ("commands/internal/cross_group/mod.rs", &[Verdict]),
     ("commands/internal/cross_group/rehearsal/asking.rs", &[Loan]),
     (

@@ -66,7 +66,7 @@ pub(super) fn has_items(events: &[u8]) -> bool {
 /// Decodes the events.
 pub(super) fn records(events: &[u8]) -> impl Iterator<Item = EventRecord> {
     let mut reader = Reader::new(events);
-    std::iter::from_fn(move || take_record(&mut reader))
+    std::iter::from_fn(move || take_event_record(&mut reader))
 }
 
 /// The databases of the events. Unlike [`records`], this copies no event.
@@ -106,7 +106,7 @@ pub(super) fn put_state((database, key): &(usize, Key), state: &NewState, out: &
     state.put(out);
 }
 
-fn take_record(reader: &mut Reader<'_>) -> Option<EventRecord> {
+fn take_event_record(reader: &mut Reader<'_>) -> Option<EventRecord> {
     match u8::try_from(reader.varint().ok()?).ok()? {
         ITEM => take_item(reader),
         STATE => take_state(reader),
