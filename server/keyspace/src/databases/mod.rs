@@ -97,7 +97,7 @@ pub struct Keyspace {
     /// Counts of the changes that WATCH ignores, by slot; empty until there is one.
     unwatched_edits: Vec<u32>,
     /// The latest removals, the oldest first; empty until a transaction pins its time.
-    removals: VecDeque<removals::Removal>,
+    removals: VecDeque<removals::RemovedKey>,
     /// Values to be dropped later on another thread.
     garbage: Vec<Garbage>,
     /// Keys that blocked clients wait for.

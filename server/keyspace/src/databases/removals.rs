@@ -17,7 +17,7 @@ const ANY_KEY: u32 = 0;
 
 /// The removal of a key from any database.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Removal {
+pub(super) struct RemovedKey {
     version: u32,
     hash: u32,
 }
@@ -27,7 +27,7 @@ impl Keyspace {
     pub fn record_removals(&mut self) {
         if !self.records_removals() {
             self.removals.clear();
-            self.removals.push_back(Removal {
+            self.removals.push_back(RemovedKey {
                 version: self.version,
                 hash: ANY_KEY,
             });
@@ -67,7 +67,7 @@ impl Keyspace {
         let (pairs, rest) = bytes.as_chunks();
         let removal = |pair: &[u8; 8]| {
             let both = u64::from_le_bytes(*pair);
-            Removal {
+            RemovedKey {
                 version: both as u32,
                 hash: (both >> 32) as u32,
             }
@@ -82,7 +82,7 @@ impl Keyspace {
         if self.records_removals() {
             let hash = key.map_or(ANY_KEY, |key| self.removal_hash(key));
             let version = self.stamp(0).version;
-            self.removals.push_back(Removal { version, hash });
+            self.removals.push_back(RemovedKey { version, hash });
         }
     }
 

@@ -16,26 +16,26 @@ use bailiwick_transaction::{Census, HAS_OPEN_KEYS};
 use super::fan_out::FanOutRequest;
 use super::listing::{LONGEST_PAUSE, flush_words};
 
-impl FanOutRequest {
-    /// Takes the census for the only item of a proposal.
-    pub(super) async fn census_for(
-        &self,
-        asked: &ProposalRequest,
-        has_flushed: &Cell<bool>,
-    ) -> Result<Census, CommandError> {
-        match asked.items[0] {
-            Item::Command {
-                command, request, ..
-            } if command.fan_out == FanOut::Stage => {
-                self.stage_census(command, asked.args(request)).await
-            }
-            Item::Command { command, .. } if command.fan_out == FanOut::Flush => {
-                self.census(Some(command), has_flushed).await
-            }
-            _ => self.census(None, has_flushed).await,
+/// Takes the census for the only item of a proposal.
+pub(super) async fn take(
+    asking: &FanOutRequest,
+    asked: &ProposalRequest,
+    has_flushed: &Cell<bool>,
+) -> Result<Census, CommandError> {
+    match asked.items[0] {
+        Item::Command {
+            command, request, ..
+        } if command.fan_out == FanOut::Stage => {
+            asking.stage_census(command, asked.args(request)).await
         }
+        Item::Command { command, .. } if command.fan_out == FanOut::Flush => {
+            asking.census(Some(command), has_flushed).await
+        }
+        _ => asking.census(None, has_flushed).await,
     }
+}
 
+impl FanOutRequest {
     /// Takes a census. Open prefixes have no locks: a `flush` is done in them now, and any other
     /// request has to avoid them. A prefix that is closed afterwards changes the share of its home group.
     async fn census(

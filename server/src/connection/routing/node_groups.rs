@@ -227,7 +227,7 @@ impl GroupAccess for NodeGroups {
     ) -> Result<Census, CommandError> {
         let mut asking = FanOutRequest::for_census(&self.worker, request);
         asking.deadline = self.deadline.get();
-        asking.census_for(request, has_flushed).await
+        super::census::take(&asking, request, has_flushed).await
     }
 
     async fn rehearse(&self, mut rehearsal: Rehearsal) -> (Rehearsal, Progress) {
