@@ -20,8 +20,6 @@ pub enum Optimization {
     JointSteps,
     /// Short pipelines with scripts are rarely batched while batches return them.
     ShortScriptsApart,
-    /// Slow scripts of one group stay out of batches.
-    SlowScriptsApart,
     /// A lane waits for the clients that it has just answered.
     Linger,
     /// `_FORGET` waits for another write to its group.
@@ -40,14 +38,13 @@ pub enum Optimization {
 
 impl Optimization {
     /// All of them, with their names.
-    pub const ALL: [(Self, &str); 14] = [
+    pub const ALL: [(Self, &str); 13] = [
         (Self::Snapshots, "snapshots"),
         (Self::LocalReads, "local-reads"),
         (Self::Batches, "batches"),
         (Self::JointShares, "joint-shares"),
         (Self::JointSteps, "joint-steps"),
         (Self::ShortScriptsApart, "short-scripts-apart"),
-        (Self::SlowScriptsApart, "slow-scripts-apart"),
         (Self::Linger, "linger"),
         (Self::LateForget, "late-forget"),
         (Self::ScriptHabits, "script-habits"),

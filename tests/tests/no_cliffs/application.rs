@@ -1,7 +1,7 @@
 //! The client whose pipelines are counted.
 
+use std::thread;
 use std::time::Duration;
-use std::{mem, thread};
 
 use anyhow::Result;
 use bailiwick_frame::Protocol;
@@ -27,11 +27,9 @@ pub(super) struct Habits {
     pub(super) lets_fields_expire: bool,
 }
 
-/// The connections of one cell.
+/// The connection of one cell.
 pub(super) struct Application {
     client: Client,
-    /// Those that it used before. They stay open for their pushes.
-    earlier: Vec<Client>,
     habits: Habits,
     /// The requests of its workloads so far.
     pub(super) sent: Vec<Step>,
@@ -60,18 +58,11 @@ impl Application {
     pub(super) fn connect(site: &Site, habits: Habits) -> Self {
         Self {
             client: habits.connect(site),
-            earlier: Vec::new(),
             habits,
             sent: Vec::new(),
             pushes: Vec::new(),
             round: 0,
         }
-    }
-
-    /// Continues on a new connection.
-    pub(super) fn reconnect(&mut self, site: &Site) {
-        let next = self.habits.connect(site);
-        self.earlier.push(mem::replace(&mut self.client, next));
     }
 
     /// Does what precedes the pipelines of a workload, and is not counted.
@@ -117,16 +108,11 @@ impl Application {
         self.read_reply()
     }
 
-    /// Waits until a push on any of its connections has named a key.
+    /// Waits until a push has named a key.
     pub(super) fn await_push_of(&mut self, key: &str) -> Result<()> {
         let name = format!("|{key}|");
         wait_until(&format!("a push names {key}"), || {
             self.call("PING");
-            for at in 0..self.earlier.len() {
-                mem::swap(&mut self.client, &mut self.earlier[at]);
-                self.call("PING");
-                mem::swap(&mut self.client, &mut self.earlier[at]);
-            }
             self.pushes.iter().any(|it| it.contains(&name))
         })
     }

@@ -7,9 +7,8 @@
 //! Nothing is timed. The counts are sums over several pipelines, each of which fits into one read of
 //! the node. If one is divided nevertheless, it costs one more entry, which the factor allows.
 //!
-//! With several groups, the node itself goes by time in two ways. A connection whose scripts were slow
-//! keeps them out of batches, so each pipeline has a new connection. And a stall of the machine makes
-//! a batch give up, so each pipeline counts with the cost of the median one. A cliff shows in all.
+//! With several groups, a stall of the machine makes a batch give up, so each pipeline counts with the
+//! cost of the median one. A cliff shows in all.
 
 mod application;
 mod features;
@@ -128,7 +127,6 @@ impl Matrix {
             application.prepare();
             if self.site.is_spread {
                 let costs = rounds.clone().map(|round| {
-                    application.reconnect(&self.site);
                     let before = self.site.totals();
                     application.run(workload, round, &self.digests);
                     application.await_releases();

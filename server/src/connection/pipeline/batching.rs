@@ -106,7 +106,7 @@ impl Gatherer<'_> {
     fn add_batchable(&mut self, request: &mut ProposalRequest, mut at: usize) -> usize {
         let (mut least_items, mut changes, mut sent) = (usize::MAX, 0, SentScripts::default());
         let mut last = Route::To(request.target);
-        if !(request.items.iter()).all(|it| self.suits_batch(request, it, last, &mut sent)) {
+        if !(request.items.iter()).all(|it| self.suits_batch(request, it, &mut sent)) {
             return least_items;
         }
         let end = request
@@ -117,7 +117,7 @@ impl Gatherer<'_> {
             && let Some((item, route)) = self.item_at(request, at)
             && !matches!(route, Route::To(Target::Open(_)))
             && !matches!(item, Item::Command { command, .. } if command.keys == Keys::None)
-            && self.suits_batch(request, &item, route, &mut sent)
+            && self.suits_batch(request, &item, &mut sent)
         {
             changes += usize::from(route != last);
             if changes >= 2 || route == Route::Several {
@@ -132,21 +132,13 @@ impl Gatherer<'_> {
     }
 
     /// Whether an item loses nothing in a batch. `sent` has the scripts of the earlier ones.
-    fn suits_batch(
-        &self,
-        request: &ProposalRequest,
-        item: &Item,
-        route: Route,
-        sent: &mut SentScripts,
-    ) -> bool {
+    fn suits_batch(&self, request: &ProposalRequest, item: &Item, sent: &mut SentScripts) -> bool {
         let mut suits = |command: CommandRef, args: Args<'_>| {
             if command.runs_script() {
                 if command.script_call() == Some(ScriptCall::Text) {
                     sent.add(args.arg(1));
                 }
-                if command.script_name(args).is_some_and(|it| sent.has(it))
-                    || route != Route::Several && self.routing.resumption.slow_script_proposals > 0
-                {
+                if command.script_name(args).is_some_and(|it| sent.has(it)) {
                     return false;
                 }
             }

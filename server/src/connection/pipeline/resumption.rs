@@ -13,10 +13,6 @@ use crate::node::uses;
 const WARY_PROPOSALS: u16 = 256;
 /// From the second time on that items are handed back, the next proposal is this many times shorter.
 const NARROWING: usize = 4;
-/// Scripts that run longer are better left to their own groups, which work in parallel.
-const SLOW_SCRIPT_NS: u64 = 100_000;
-/// Number of proposals for which they are.
-const SLOW_SCRIPT_PROPOSALS: u16 = 256;
 /// A pipeline of up to so many items gains too little from a batch to risk frequent returns.
 const SHORT_PIPELINE_ITEMS: usize = 8;
 
@@ -35,8 +31,6 @@ pub(crate) struct Resumption {
     unbatched_stretch: usize,
     /// Number of requests that are looked at for the next such batch.
     pub(crate) look_ahead: usize,
-    /// Number of proposals for which scripts of one group are still kept out.
-    pub(crate) slow_script_proposals: u16,
     /// Keeps short pipelines with scripts out of batches, which return them if any key is awaited.
     short_script_payoff: Payoff,
 }
@@ -51,7 +45,6 @@ impl Default for Resumption {
             unbatched_until: 0,
             unbatched_stretch: 1,
             look_ahead: MAX_BATCH_STEPS,
-            slow_script_proposals: 0,
             short_script_payoff: Payoff::default(),
         }
     }
@@ -69,7 +62,6 @@ impl Resumption {
     /// Decides how a proposal in a cluster keeps its order.
     #[inline]
     pub(crate) fn prepare(&mut self, request: &mut ProposalRequest, expects_locks: bool) {
-        self.slow_script_proposals = self.slow_script_proposals.saturating_sub(1);
         self.max_items = self.max_items.saturating_mul(2);
         // What is not repeated cannot be overtaken.
         request.keeps_order = !self.is_stalled(request.target) || request.finds_keys();
@@ -99,18 +91,12 @@ impl Resumption {
     }
 
     /// Learns from a proposal that has been in such a batch.
-    pub(crate) fn note_batch(&mut self, proposal: &Proposal, script_nanos: u64) {
+    pub(crate) fn note_batch(&mut self, proposal: &Proposal) {
         self.short_script_payoff
             .note(!proposal.request.items.is_empty());
         if let Some(returned) = proposal.outcome.handed_back {
             self.unbatched_until = returned + self.unbatched_stretch;
             self.unbatched_stretch *= NARROWING;
-        }
-        if proposal.request.runs_script
-            && script_nanos > SLOW_SCRIPT_NS
-            && uses(Optimization::SlowScriptsApart)
-        {
-            self.slow_script_proposals = SLOW_SCRIPT_PROPOSALS;
         }
     }
 

@@ -223,7 +223,7 @@ impl Routing {
         }
         let report = run(&caller.worker, proposal, terms).await;
         if self.is_batch() {
-            self.resumption.note_batch(proposal, report.script_nanos);
+            self.resumption.note_batch(proposal);
         }
         if proposal.request.items.is_empty() {
             return;

@@ -43,7 +43,6 @@ pub(super) async fn commit<N: NodeAccess>(
     let (applied, pending) = watch::channel(Vec::from_iter(participants));
     let report = Report {
         effort,
-        script_nanos: conclusion.script_nanos,
         found: Arc::new(conclusion.found),
         released: releases.as_ref().map(|it| ReleaseWatch {
             pending,

@@ -130,12 +130,7 @@ fn answer(
         &parts,
     );
     parts.into_iter().for_each(Proposal::recycle);
-    let scripts = batch.iter().map(|it| it.fit.scripts as u64).sum();
-    let report = Report {
-        script_nanos: run.nanos.checked_div(scripts).unwrap_or(0),
-        ..Report::default()
-    };
     for submission in batch {
-        submission.give_back(report.clone(), Vec::new());
+        submission.give_back(Report::default(), Vec::new());
     }
 }

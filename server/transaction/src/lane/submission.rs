@@ -51,8 +51,6 @@ pub(crate) struct Returned {
 pub struct Report {
     /// Of a shared commit, only the detours; the rest is counted once for all.
     pub effort: Effort,
-    /// The mean run time of the scripts; 0 if that is unknown.
-    pub script_nanos: u64,
     /// The keys that the commit has used without naming them, if it has taken two phases.
     pub found: Arc<BTreeSet<Key>>,
     /// Set if it has committed in two phases.

@@ -62,11 +62,6 @@ impl PartAnswer {
         ReplyRef::bulk(&self.outcome.replies[self.steps.first()?.clone()])
     }
 
-    /// The time that the part has taken; 0 if it ran on another node.
-    pub(super) fn nanos(&self) -> u64 {
-        self.outcome.timings.iter().map(|it| it.nanos).sum()
-    }
-
     /// The size of the report, with the values and replies that the group has lent.
     pub(super) fn loan_bytes(&self) -> usize {
         self.outcome.replies.len() - self.report_at

@@ -69,15 +69,10 @@ pub(super) enum Ending {
     Uncertain(CommandError),
 }
 
-/// The end of a transaction whose remaining items have their replies.
-pub(super) struct Answered<S> {
-    pub(super) releases: Option<Releases<S>>,
-    pub(super) decider_nanos: u64,
-}
-
 /// What an attempt has come to.
 enum AttemptEnd<S> {
-    Answered(Answered<S>),
+    /// The remaining items have their replies.
+    Answered(Option<Releases<S>>),
     SetBack(Vec<Setback>, PlanOutline),
     /// It was only rehearsed, and has to be planned again.
     Rehearsed,
@@ -198,7 +193,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
     pub(super) async fn run(
         &mut self,
         outcomes: &mut [&mut ProposalOutcome],
-    ) -> Result<Answered<G::Sent>, Ending> {
+    ) -> Result<Option<Releases<G::Sent>>, Ending> {
         if self.bytes > MAX_TRANSACTION_BYTES {
             return Err(Ending::Failed(TOO_LONG));
         }
@@ -218,7 +213,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                 self.priority = Some(self.groups.line_up(&keys.unwrap_or_default()).await);
             }
             match self.attempt(outcomes).await {
-                Ok(AttemptEnd::Answered(answered)) => return Ok(answered),
+                Ok(AttemptEnd::Answered(releases)) => return Ok(releases),
                 Ok(AttemptEnd::Rehearsed) => self.cut_for_found_keys(),
                 Ok(AttemptEnd::SetBack(mut setbacks, outline)) => {
                     if self.request.is_batch {
@@ -388,13 +383,9 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
         }
         Ok(match tried {
             Ok((answers, releases)) => {
-                let decider_nanos = answers[0].nanos();
                 write_replies(request, &plan, answers, outcomes);
                 self.reserved.retain(|it| !outline.involved.contains(it));
-                AttemptEnd::Answered(Answered {
-                    releases,
-                    decider_nanos,
-                })
+                AttemptEnd::Answered(releases)
             }
             Err(setbacks) => AttemptEnd::SetBack(setbacks, outline),
         })

@@ -79,8 +79,6 @@ pub struct Conclusion<S> {
     pub found: BTreeSet<Key>,
     /// The groups that have kept a batch waiting.
     pub silent: Vec<GroupId>,
-    /// The decider's time, divided by the number of scripts; 0 if it is unknown.
-    pub script_nanos: u64,
 }
 
 impl Effort {
@@ -113,19 +111,15 @@ pub async fn run<G: GroupAccess>(
     let mut coordinator = Coordinator::new(groups, requests, start);
     let ended = coordinator.run(&mut outcomes).await;
     coordinator.withdraw();
-    let steps = coordinator.request.steps.iter();
-    let scripts = steps.filter(|it| it.command.runs_script()).count() as u64;
     let mut conclusion = Conclusion {
         effort: coordinator.effort,
         releases: None,
         found: coordinator.findings.keys,
         silent: coordinator.cuts.silent,
-        script_nanos: 0,
     };
     let ending = match ended {
-        Ok(answered) => {
-            conclusion.releases = answered.releases;
-            conclusion.script_nanos = answered.decider_nanos.checked_div(scripts).unwrap_or(0);
+        Ok(releases) => {
+            conclusion.releases = releases;
             None
         }
         Err(Ending::Failed(error) | Ending::Uncertain(error)) if coordinator.has_flushed.get() => {

@@ -368,7 +368,6 @@ mod tests {
                 let result = JointResult::default();
                 Some(RoundRun {
                     result,
-                    nanos: 0,
                     has_messages: false,
                 })
             });

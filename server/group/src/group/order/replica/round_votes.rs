@@ -10,7 +10,6 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{Counters, JointResult, JointSteps, WaitingShard};
 
 use crate::group::Shared;
-use crate::group::clock::boot_ns;
 
 /// Maximum amount by which a shard advances its time to that of the others.
 const MAX_ALIGNMENT_MS: i64 = 100;
@@ -27,7 +26,6 @@ pub struct RoundVote {
 pub struct RoundRun {
     /// Its shares are in the order of the groups.
     pub result: JointResult,
-    pub nanos: u64,
     /// True if their scripts have published something.
     pub(super) has_messages: bool,
 }
@@ -83,7 +81,7 @@ impl RoundRun {
         own: &Shared,
         seed: u64,
     ) -> Option<(Self, Counters)> {
-        let (began_ns, access, counters) = (boot_ns(), own.tuning().access, own.counters());
+        let (access, counters) = (own.tuning().access, own.counters());
         let all = votes.iter().map(|it| it.shared.upgrade());
         let all = all.collect::<Option<Vec<_>>>()?;
         let states = Vec::from_iter(all.iter().map(|it| it.state.read()));
@@ -97,7 +95,6 @@ impl RoundRun {
         let result = steps.run(&Vec::from_iter(shards), &own.script_input(), &counters)?;
         let run = Self {
             result,
-            nanos: boot_ns().saturating_sub(began_ns),
             has_messages: !counters.published.borrow().is_empty(),
         };
         Some((run, counters))
