@@ -12,7 +12,7 @@ const STREAMS: [&str; 2] = ["eu:log", "us:log"];
 
 /// Requests that the client's group decides. The other group runs some, lends `us:lent` and `us:found`,
 /// and is called for the large `us:queue`. All of them change their keys more than once.
-const ITEMS: [&str; 13] = [
+const ITEMS: [&str; 16] = [
     "INCR us:own",
     "INCR eu:own",
     "INCR us:lent",
@@ -26,7 +26,13 @@ const ITEMS: [&str; 13] = [
     "SET us:found 9",
     "HSET eu:hash f 2",
     "DEL us:own",
+    "EVAL \"redis.call('incr', KEYS[1])\" 1 eu:own",
+    "MULTI\nINCR us:other\nEVAL \"redis.call('incr', KEYS[1])\" 1 us:lent\nEXEC",
+    "MULTI\nINCR us:other\nEVAL \"redis.call('incr', 'eu:own')\" 1 us:lent\nEXEC",
 ];
+
+/// Items whose keys are all named by one of them, so that no rehearsal tells which groups the scripts use.
+const UNREHEARSED_ITEMS: [usize; 5] = [1, 13, 14, 15, 2];
 
 /// The items without scripts and loans, which the decider runs on its keyspace.
 const SIMPLE_ITEMS: [usize; 7] = [0, 1, 4, 5, 6, 11, 12];
@@ -39,6 +45,8 @@ struct Entries {
     fields: [[String; 6]; 2],
     /// For each entry, the position of the first one with its name, counted through both streams.
     names: Vec<usize>,
+    /// For each entry, whether its name is that of a transaction across groups.
+    are_across: Vec<bool>,
 }
 
 fn figure(client: &mut Lines, name: &str) -> usize {
@@ -83,6 +91,7 @@ fn run(client: &mut Lines, items: &[&str], at_once: usize) -> Entries {
         replies,
         fields,
         names: names.iter().map(first).collect(),
+        are_across: names.iter().map(|it| !it.contains(':')).collect(),
     }
 }
 
@@ -95,7 +104,11 @@ fn each_request_of_a_batch_has_its_own_values_and_name() {
         "PREFIX SET eu: FEED eu:log VALUES",
         "PREFIX SET us: FEED us:log VALUES",
     ]);
-    for items in [&SIMPLE_ITEMS.map(|at| ITEMS[at])[..], &ITEMS] {
+    for items in [
+        &UNREHEARSED_ITEMS.map(|at| ITEMS[at])[..],
+        &SIMPLE_ITEMS.map(|at| ITEMS[at]),
+        &ITEMS,
+    ] {
         let alone = run(client, items, 1);
         assert!(BTreeSet::from_iter(&alone.names).len() >= items.len() - 1);
         // A stall of the machine can cut a batch, which must not change the entries either.

@@ -153,6 +153,9 @@ pub struct CallingItem {
 pub struct PartItems {
     pub of_steps: Vec<CallingItem>,
     pub of_calls: Vec<CallingItem>,
+    /// For the decider: the serials of items that keep their names only if they use a key outside one
+    /// group. Each has the index of that group among the loans, behind which comes the decider.
+    pub homes: Vec<(usize, usize)>,
 }
 
 /// A field of these messages.
@@ -215,7 +218,7 @@ call_field! { CallReply: reply, work, has_changed, has_removed }
 call_field! { CallList: keys, calls, replies }
 call_field! { CallsHead: told_us, calls; items }
 call_field! { CallingItem: serial, calls, across }
-call_field! { PartItems: of_steps, of_calls }
+call_field! { PartItems: of_steps, of_calls, homes }
 call_field! { VerdictRoom: max_bytes, promised }
 call_field! { TimePin: steady_ms, told_us, last_write }
 call_field! {

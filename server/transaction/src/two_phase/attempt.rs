@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_authority::transactions::{
-    BatchMarks, CallList, CallingItem, Key, Loan, MANY_KEYS, PartCalls, PartItems, PartReport,
-    Priority, TimePin, TransactionId, TransactionPart, Verdict, VerdictRoom,
+    BatchMarks, CallList, Key, Loan, MANY_KEYS, PartCalls, PartReport, Priority, TimePin,
+    TransactionId, TransactionPart, Verdict, VerdictRoom,
 };
 use bailiwick_frame::RequestBuf;
 use bailiwick_group::proposal::ProposalOutcome;
@@ -144,7 +144,8 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         }
         part.lent = to.lent.len();
         part.room = self.room_for(to);
-        part.items = self.items_for(to);
+        part.items =
+            (self.plan.item_names.as_ref()).map(|it| it.for_part(self.plan, self.predictor, to));
         let own_time = self.decider_time.filter(|it| it.0 == to.group);
         part.before_loans_ms = own_time.map(|it| it.1);
         part.is_one_command = self.plan.is_one_command;
@@ -154,17 +155,6 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         });
         self.groups
             .send(to.group, &part_command(command, &part, to.keys(), &words))
-    }
-
-    fn items_for(&self, to: &Assignment<'_>) -> Option<PartItems> {
-        let (names, central) = (self.plan.item_names.as_ref()?, &self.plan.decider.steps);
-        let forecast = self.predictor.forecast.as_ref();
-        let callers = forecast.and_then(|it| it.prediction.calling_steps.get(&to.group));
-        let callers = callers.into_iter().flatten().map(|at| central[*at].item);
-        Some(PartItems {
-            of_steps: CallingItem::list(to.steps.iter().map(|it| it.item), names),
-            of_calls: CallingItem::list(callers, names),
-        })
     }
 
     fn room_for(&self, to: &Assignment<'_>) -> Option<VerdictRoom> {

@@ -16,6 +16,7 @@ mod commit;
 mod coordinator;
 mod cutting;
 mod extra_time;
+mod item_names;
 mod key_table;
 mod learning;
 mod lost_groups;

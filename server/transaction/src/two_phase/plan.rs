@@ -20,13 +20,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bailiwick_authority::authority::NotServed;
-use bailiwick_authority::transactions::{BatchMarks, TransactionId};
+use bailiwick_authority::transactions::BatchMarks;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_keyspace::list::End;
 use bailiwick_keyspace::slot_range::covers;
-use bailiwick_replication::{Feature, GroupId};
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, Keys, SourceUse, Sources};
 
+use super::item_names::ItemNames;
 use super::key_table::{KeyMention, KeyTable, PlannedKey};
 use super::predicting::Predictor;
 use super::residency;
@@ -99,8 +100,8 @@ pub(super) struct TransactionPlan<'a> {
     /// The groups that may log the arguments of central steps; `None` if all may.
     pub(super) callable: Option<BTreeSet<GroupId>>,
     pub(super) table: KeyTable<'a>,
-    /// In a batch that may change the keys of feeds: a name for each item that may use several groups.
-    pub(super) item_names: Option<Vec<Option<TransactionId>>>,
+    /// Set in a batch that may change the keys of feeds.
+    pub(super) item_names: Option<ItemNames>,
 }
 
 impl Findings {
@@ -321,7 +322,7 @@ impl<'a> TransactionPlan<'a> {
         let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))
             .map(|it| (it, Assignment::new(it, census, may_decide(&it))))
             .collect();
-        let item_names = name_items(groups, request, &steps, &table);
+        let item_names = ItemNames::of(groups, request, &table, predictor);
         for step in steps {
             let assignment = all.get_mut(&step.home.unwrap_or(decider));
             assignment.expect("each group was counted").steps.push(step);
@@ -395,26 +396,6 @@ impl<'a> TransactionPlan<'a> {
         }
         pairs
     }
-}
-
-/// See [`TransactionPlan::item_names`].
-fn name_items(
-    groups: &impl GroupAccess,
-    request: &TransactionRequest<'_>,
-    steps: &[PlannedStep<'_>],
-    table: &KeyTable<'_>,
-) -> Option<Vec<Option<TransactionId>>> {
-    let name = |steps: &[PlannedStep<'_>]| {
-        let mut keys = steps.iter().flat_map(|it| table.keys_at(&it.mentions));
-        let first = keys.next().map(|it| it.group);
-        let is_across = keys.any(|it| Some(it.group) != first)
-            || steps.iter().any(|it| request.steps[it.step].finds_keys());
-        is_across.then(|| groups.next_id())
-    };
-    let is_itemized = request.is_batch
-        && groups.level().has(Feature::ITEMIZED_BATCHES)
-        && groups.policies().is_some_and(|it| it.has_feeds());
-    is_itemized.then(|| steps.chunk_by(|a, b| a.item == b.item).map(name).collect())
 }
 
 /// The last key of a pop or a move outside of MULTI.

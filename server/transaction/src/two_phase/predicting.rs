@@ -84,7 +84,10 @@ pub(super) struct Predictor {
 
 impl Forecast {
     /// For each step that may find keys: its index in the request, and the keys that it has found.
-    fn found_by_step(&self, request: &TransactionRequest<'_>) -> Vec<(usize, Vec<&[u8]>)> {
+    pub(super) fn found_by_step(
+        &self,
+        request: &TransactionRequest<'_>,
+    ) -> Vec<(usize, Vec<&[u8]>)> {
         let mut all = Vec::new();
         for (&(at, _), used) in self.steps.iter().zip(&self.prediction.used) {
             if request.steps[at].finds_keys() {

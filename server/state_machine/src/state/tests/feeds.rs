@@ -152,7 +152,7 @@ impl FedGroup {
             }),
             items: is_itemized.then(|| PartItems {
                 of_steps: CallingItem::list(0..steps.len(), &names),
-                of_calls: Vec::new(),
+                ..PartItems::default()
             }),
             ..TransactionPart::default()
         };

@@ -70,21 +70,37 @@ impl ItemRecorder {
     }
 
     /// Encodes the events of the run for so many write sets. `set_of` gives the index of that of a key.
+    /// For `homes`, see [`PartItems`](bailiwick_authority::transactions::PartItems).
     pub(super) fn encode(
         &self,
         events: &[KeyChange],
         sets: usize,
+        homes: &[(usize, usize)],
         set_of: impl Fn(&[u8]) -> usize,
     ) -> Vec<Vec<u8>> {
         let (mut encoded, mut last_serials) = (vec![Vec::new(); sets], vec![None; sets]);
         let mut done = 0;
         for ended in &self.ended {
-            let serial = Some(ended.item.serial);
-            for event in &events[done..ended.events_end] {
-                let set = set_of(&event.key);
-                if std::mem::replace(&mut last_serials[set], serial) != serial {
-                    put_item(&ended.item, &mut encoded[set]);
+            let (own, mut item) = (&events[done..ended.events_end], ended.item.clone());
+            let mut home = homes.iter().find(|it| it.0 == item.serial).map(|it| it.1);
+            if home
+                .take_if(|home| own.iter().all(|it| set_of(&it.key) == *home))
+                .is_some()
+            {
+                item.across = None;
+            }
+            let mut begin_item = |set: usize, out: &mut Vec<u8>| {
+                if last_serials[set].replace(item.serial) != Some(item.serial) {
+                    put_item(&item, out);
                 }
+            };
+            if let Some(home) = home {
+                // That group may have prepared other steps of the item, without its name.
+                begin_item(home, &mut encoded[home]);
+            }
+            for event in own {
+                let set = set_of(&event.key);
+                begin_item(set, &mut encoded[set]);
                 put_event(event, &mut encoded[set]);
             }
             for (place, state) in &ended.states {
@@ -108,7 +124,7 @@ impl ItemReplay {
             match record {
                 EventRecord::Item(serial, across) => {
                     let item = self.0.entry(serial).or_default();
-                    item.across = across;
+                    item.across = item.across.or(across);
                     current = Some(item);
                 }
                 EventRecord::Event(event) => match &mut current {

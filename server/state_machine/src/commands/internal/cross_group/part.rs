@@ -82,6 +82,7 @@ impl<'a> ParsedPart<'a> {
                 || head.batch.is_none()
                 || count(&items.of_steps) != Some(head.steps.len())
                 || count(&items.of_calls) != Some(rehearsed.map_or(0, |it| it.own.calls.len()))
+                || items.homes.iter().any(|it| it.1 > head.loans.len())
             {
                 return Err(MALFORMED);
             }

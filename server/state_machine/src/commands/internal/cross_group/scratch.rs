@@ -482,7 +482,10 @@ impl<'a> Scratch<'a> {
             });
         }
         let set_of = |key: &[u8]| lenders.get(key).copied().unwrap_or(lent.len());
-        let events = self.items.encode(&self.events, lent.len() + 1, set_of);
+        let homes = part.head.items.as_ref().map_or(&[][..], |it| &it.homes);
+        let events = self
+            .items
+            .encode(&self.events, lent.len() + 1, homes, set_of);
         for (set, events) in lent.iter_mut().chain([&mut own]).zip(events) {
             set.events = events;
         }
