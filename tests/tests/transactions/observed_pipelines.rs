@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_harness::lines::Lines;
+use bailiwick_harness::server::wait_until;
 
 use super::joint_scripts::{load, start, unsynced_shards};
 use super::shards::joint_commits;
@@ -169,4 +170,43 @@ fn the_reads_of_a_client_that_caches_share_the_commit_and_are_tracked() {
         }
     }
     assert!(joint_commits(writer) > before);
+}
+
+#[test]
+fn values_on_disk_keep_them_in_joint_commits() {
+    let arguments = ["--notify-keyspace-events", "E$", "--spill-above", "1"];
+    let (server, tags) = start(&unsynced_shards().args(arguments));
+    let [client, subscriber] = &mut [server.lines(), server.lines()];
+    client.run_all(&["PREFIX SET item: STORE disk"]);
+    let (value, mut keys) = ("x".repeat(200), Vec::new());
+    for at in 0..ITEMS * PIPELINES {
+        keys.push(format!("item:{}{at}", tags[at % 2]));
+    }
+    run(
+        client,
+        &Vec::from_iter(keys.iter().map(|key| format!("SET {key} {value}"))),
+    );
+    wait_until("the values are on disk", || {
+        client.info("tier", "tier_values") == keys.len().to_string()
+    })
+    .unwrap();
+    subscriber.call("SUBSCRIBE __keyevent@0__:append");
+    let script = load(client, "return r('append', KEYS[1], 1)", ["", ""]).replace(" 2  ", " 1");
+    let before = joint_commits(client);
+    for (pipeline, keys) in keys.chunks(ITEMS).enumerate() {
+        let items = keys.iter().map(|key| match pipeline % 3 {
+            0 => format!("APPEND {key} 1"),
+            1 => format!("MULTI\nAPPEND {key} 1\nEXEC"),
+            _ => format!("{script} {key}"),
+        });
+        run(client, &Vec::from_iter(items));
+        for key in keys {
+            assert_eq!(subscriber.read().rsplit('|').next(), Some(&**key));
+        }
+    }
+    // A stall of the machine cancels a round.
+    assert!(joint_commits(client) - before > PIPELINES as u64 * 2 / 3);
+    for key in &keys {
+        assert_eq!(client.call(&format!("GET {key}")), format!("$201|{value}1"));
+    }
 }

@@ -25,6 +25,12 @@ impl Entry {
         self.page_usage().pages > 0
     }
 
+    /// Whether its value can be used without the disk: it has no pages, and is not cold or has been read.
+    #[must_use]
+    pub fn is_in_memory(&self) -> bool {
+        !self.is_paged() && self.cold_value().is_none_or(|it| it.is_loaded())
+    }
+
     /// Returns an equal entry that holds the pages which are read through it, until it is dropped.
     /// Whoever goes over a value of a snapshot takes one for each step. Constant time.
     #[must_use]

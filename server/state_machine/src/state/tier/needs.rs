@@ -77,6 +77,21 @@ impl NeededValues {
         self.pages.as_ref().map_or(&[], |it| &it.ahead)
     }
 
+    /// Whether a command may have to read the disk when it runs.
+    #[must_use]
+    pub fn may_read(
+        keyspace: &Keyspace,
+        database: usize,
+        command: &Command,
+        args: Args<'_>,
+    ) -> bool {
+        let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
+        let mut entries = keys.filter_map(|key| keyspace.entry(database, key));
+        database < keyspace.databases()
+            && looks_at_values(command, args)
+            && !entries.all(Entry::is_in_memory)
+    }
+
     /// Adds what a command needs.
     pub fn add(&mut self, keyspace: &Keyspace, database: usize, command: &Command, args: Args<'_>) {
         let mut add_step = |database: usize, step: &Command, args: Args<'_>| {

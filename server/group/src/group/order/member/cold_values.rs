@@ -55,6 +55,9 @@ pub(super) struct TierWaits {
     /// The end of the pause in this turn.
     pauses_until: Option<Instant>,
     pub(super) is_stalled: bool,
+    /// True if the next entry is that of a joint commit. It does not wait, since the other shards apply
+    /// theirs. Its clients hold the values that they name, and it reads any other itself.
+    pub(super) has_round: bool,
 }
 
 /// Values that are being read.
@@ -76,6 +79,7 @@ impl Default for TierWaits {
             last_lag_ns: 0,
             pauses_until: None,
             is_stalled: false,
+            has_round: false,
         }
     }
 }
@@ -116,9 +120,10 @@ impl Member {
     /// Takes the next decided entries, or none if they have to wait. Their values stay in memory until
     /// [`Member::release_values`].
     pub(super) fn take_applicable(&mut self, max_bytes: usize, now: u64) -> (LogIndex, Vec<Bytes>) {
-        if self.tier_waits.spilling.is_none()
-            && !self.shared.has_cold_values()
-            && !self.tier_waits.holds_entries()
+        if self.tier_waits.has_round
+            || self.tier_waits.spilling.is_none()
+                && !self.shared.has_cold_values()
+                && !self.tier_waits.holds_entries()
         {
             return self.replica.take_decided(max_bytes);
         }
@@ -180,7 +185,7 @@ impl Member {
     /// Follows the application of entries.
     pub(super) fn release_values(&mut self) {
         let (waits, applied) = (&mut self.tier_waits, self.replica.applied());
-        waits.reading = None;
+        (waits.reading, waits.has_round) = (None, false);
         waits.proposed.retain(|it| it.0 > applied);
         waits.spilling = self.shared.start_relief(&waits.waker);
     }

@@ -271,7 +271,7 @@ impl JointRound {
 impl Shared {
     /// Whether nothing is known to keep the other shards waiting.
     pub(crate) fn suits_rounds(&self) -> bool {
-        !self.has_cold_values() && !self.stall.is_stalled() && !self.script_monitor.runs()
+        !self.stall.is_stalled() && !self.script_monitor.runs()
     }
 }
 

@@ -8,6 +8,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Feature;
 use bailiwick_state_machine::commands::{CommandRef, ItemOutputs, ShardCalls, lookup_logged};
 use bailiwick_state_machine::state::State;
+use bailiwick_state_machine::state::tier::NeededValues;
 
 use crate::group::order::member::Member;
 use crate::group::order::member::residency::LogGuard;
@@ -59,6 +60,7 @@ impl Member {
         let is_refused = state.level.lacks(Feature::JOINT_COMMIT)
             || state.upstream.is_following()
             || !state.keyspace.ledger.full().is_empty()
+            || self.shared.has_cold_values() && may_meet_damage(&state, parts)
             || self.shared.has_policies() && self.may_break_rule(&state, parts)
             || parts.iter().any(|part| {
                 part.request.has_command(|command, database, args| {
@@ -126,6 +128,7 @@ impl Member {
         if is_shared {
             self.form_batches(now);
         }
+        self.tier_waits.has_round = true;
         self.leading.in_flight.land(self.replica.applied());
         self.propose_entry(self.replica.ballot(), Some(entry), now);
         let batch = self.proposal_batches.get(sequence);
@@ -134,4 +137,15 @@ impl Member {
             "a shard has left out the parts that it voted for"
         );
     }
+}
+
+/// Whether a share of a MULTI needs the disk. A damaged value would make it fail in this shard alone.
+fn may_meet_damage(state: &State, parts: &[Box<Proposal>]) -> bool {
+    let mut items = parts.iter().flat_map(|it| &it.request.items);
+    items.any(|item| match item {
+        Item::Transaction(share) => share.commands().any(|(command, database, args)| {
+            NeededValues::may_read(&state.keyspace, database, &command, args)
+        }),
+        Item::Command { .. } | Item::Expire(_) => false,
+    })
 }

@@ -178,7 +178,7 @@ impl<'a> ShardSource<'a> {
             copies.max_claim_bytes = copies.max_claim_bytes.min(bytes);
         }
         for (database, entry) in shard.entries(key) {
-            if entry.cold_value().is_some() || entry.is_paged() {
+            if !entry.is_in_memory() {
                 return Err(Stop);
             }
             let value = NewValue::Same(entry);
