@@ -134,6 +134,12 @@ pub trait GroupAccess {
         false
     }
 
+    /// Whether a subscriber or a Redis replica has to see the shards of this lone node in the order of
+    /// each pipeline.
+    fn shows_order(&self) -> bool {
+        false
+    }
+
     /// Whether the client's last transaction may still hold locks.
     fn has_unreleased(&self) -> bool {
         false

@@ -9,7 +9,7 @@ use bailiwick_authority::transactions::Key;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_replication::{Feature, GroupId};
-use bailiwick_state_machine::commands::{FanOut, Flag, Keys, SourceUse};
+use bailiwick_state_machine::commands::{FanOut, Flag, Keys, SourceUse, Split};
 
 use crate::access::{Distance, GroupAccess};
 use crate::optimization::Optimization;
@@ -194,6 +194,14 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
                     return None;
                 }
                 takes |= request.items.len() == 1;
+            }
+            // Only a joint commit keeps the order, and it has no calls for such a command.
+            if is_spread
+                && command.split == Split::Never
+                && !command.runs_script()
+                && self.groups.shows_order()
+            {
+                return None;
             }
             is_central |= !matches!(split, StepSplit::Whole(_) | StepSplit::ByKeys);
             steps += 1;

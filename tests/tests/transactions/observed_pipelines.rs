@@ -210,3 +210,24 @@ fn values_on_disk_keep_them_in_joint_commits() {
         assert_eq!(client.call(&format!("GET {key}")), format!("$201|{value}1"));
     }
 }
+
+#[test]
+fn only_a_command_on_whole_values_leaves_the_joint_commits_of_its_pipeline() {
+    let (server, tags) = start(&unsynced_shards().args(["--notify-keyspace-events", "E$"]));
+    let [client, subscriber] = &mut [server.lines(), server.lines()];
+    subscriber.call("SUBSCRIBE __keyevent@0__:set");
+    let before = joint_commits(client);
+    for pipeline in 0..PIPELINES {
+        let key = |at: usize| format!("{}{pipeline}-{at}", tags[at % 2]);
+        let mut items = Vec::from_iter((0..ITEMS).map(|at| format!("SET {} 1", key(at))));
+        for at in [30, 20, 10] {
+            items.insert(at, format!("RENAME {} {}", key(at - 1), key(at - 2)));
+        }
+        run(client, &items);
+        for at in 0..ITEMS {
+            assert_eq!(subscriber.read().rsplit('|').next(), Some(&*key(at)));
+        }
+    }
+    // Each pipeline has four runs of SET. A stall of the machine cancels a round.
+    assert!(joint_commits(client) - before > 3 * PIPELINES as u64);
+}

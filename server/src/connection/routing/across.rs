@@ -12,8 +12,7 @@ use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
 };
 use bailiwick_transaction::{
-    Effort, GroupAccess, NodeAccess, Optimization, Report, Terms, locks_whole_groups, named_keys,
-    submit,
+    Effort, GroupAccess, Optimization, Report, Terms, locks_whole_groups, named_keys, submit,
 };
 
 use super::ask::prepared;

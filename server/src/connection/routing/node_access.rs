@@ -79,14 +79,6 @@ impl NodeAccess for NodeGroups {
         self.worker.node.replicas.feed().is_some()
     }
 
-    fn shows_order(&self) -> bool {
-        let node = &self.worker.node;
-        let has_subscribers = || {
-            node.pubsub.has_listeners() && !node.settings.load().notify_keyspace_events.is_empty()
-        };
-        self.is_lone() && (self.has_redis_replica() || has_subscribers())
-    }
-
     fn begin_round(&self, work: RoundWork) -> Option<Self::Round> {
         let groups = self.worker.node.core.group_replicas.all();
         JointRound::begin(&groups, work.parts, work.steps, work.shows_order)

@@ -294,6 +294,14 @@ impl GroupAccess for NodeGroups {
         self.is_lone() && self.worker.node.core.has(Feature::ITEMIZED_CALLS)
     }
 
+    fn shows_order(&self) -> bool {
+        let node = &self.worker.node;
+        let has_subscribers = || {
+            node.pubsub.has_listeners() && !node.settings.load().notify_keyspace_events.is_empty()
+        };
+        self.is_lone() && (self.has_redis_replica() || has_subscribers())
+    }
+
     fn has_unreleased(&self) -> bool {
         let client = self.worker.client(self.client);
         client.is_some_and(|it| it.unreleased.load(Ordering::Relaxed) > 0)

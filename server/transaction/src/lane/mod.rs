@@ -78,11 +78,6 @@ pub trait NodeAccess: GroupAccess + Sized + 'static {
         false
     }
 
-    /// Whether it or a subscriber has to see the shards in the order of each pipeline.
-    fn shows_order(&self) -> bool {
-        false
-    }
-
     /// Hands the parts of a round to their shards. `None` if one is known not to agree.
     fn begin_round(&self, work: RoundWork) -> Option<Self::Round>;
 
