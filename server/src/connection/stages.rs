@@ -500,9 +500,8 @@ impl Connection {
     /// Makes a batch across groups of the gathered items and the next requests, if that saves commits.
     fn gather_batch(&mut self, pass: &mut Pass<'_>) -> bool {
         pass.reads.finish();
-        // A batch has no span, and does not time its commands.
-        let is_timed = self.observers.trace.is_some() || self.caller.node.hotkeys.is_on();
-        if is_timed || !self.pushes.caching.is_empty() {
+        // A batch does not time its commands.
+        if self.caller.node.hotkeys.is_on() || !self.pushes.caching.is_empty() {
             return false;
         }
         let gathered = pass.request.items.len();

@@ -25,10 +25,10 @@ pub fn inherited<F: Future>(task: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(Cell::new(CURRENT.try_with(Cell::get).ok().flatten()), task)
 }
 
-/// Sets the parent of the proposals that this task submits from now on.
-pub fn set(span: Option<SpanContext>) {
+/// Sets the parent of the proposals that this task submits from now on, and returns the former one.
+pub fn set(span: Option<SpanContext>) -> Option<SpanContext> {
     // There is no place any more while a task is being dropped.
-    let _ = CURRENT.try_with(|current| current.set(span));
+    CURRENT.try_with(|current| current.replace(span)).ok()?
 }
 
 impl Worker {

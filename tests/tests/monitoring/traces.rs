@@ -69,6 +69,18 @@ fn a_trace_follows_a_command_across_nodes() {
     assert_eq!(transaction["bailiwick.transaction.kind"], "snapshot");
     assert_eq!(collector.named("proxy")[0]["bailiwick.group"], "us");
 
+    pipeline(
+        &mut client,
+        &[
+            &join(u32::MAX),
+            "SET eu:a 2",
+            "SET us:a 2",
+            "SET eu:b 2",
+            "SET us:b 2",
+        ],
+    );
+    collector.expect(u32::MAX, "PIPELINE SET(reply transaction)");
+
     // The leader may change at any time, so writes are repeated until one meets the expected one.
     let mut expected = Vec::new();
     let is_forwarded = || {

@@ -25,6 +25,12 @@ pub(crate) fn note_across(
     span: Option<Box<Span>>,
 ) {
     if proposal.request.items.len() > 1 {
+        if let Some(mut span) = span {
+            let groups = worker.node.group_names(&proposal.outcome.involved);
+            span.add_text("bailiwick.groups", groups);
+            span.add_text("bailiwick.transaction.kind", "batch");
+            worker.node.core.tracer().finish(*span, boot_ns());
+        }
         return note_batched(worker, proposal);
     }
     let (mut keys, effort) = (named_keys(&proposal.request), report.effort);

@@ -26,7 +26,7 @@ use crate::connection::pushes::track::CacheChecks;
 use crate::connection::reads::Reads;
 use crate::connection::scripts::{self, listeners_of};
 use crate::connection::{blocking, keys_named};
-use crate::worker::Worker;
+use crate::worker::{Worker, current_span};
 
 /// Whether these keys can be used in one transaction: all nodes know how, and no key is open.
 pub(crate) fn can_span<'k>(worker: &Worker, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
@@ -105,7 +105,7 @@ pub(super) async fn run(worker: &Rc<Worker>, proposal: &mut Proposal, mut terms:
         NodeGroups::new(worker, &proposal.request),
         proposal.request.items.len() == 1,
     );
-    // A shared commit has no span.
+    // A shared commit has no spans of its own.
     let span = worker.begin_span("transaction");
     terms.stays_alone |= span.is_some();
     let mut report = Report::default();
@@ -119,7 +119,12 @@ pub(super) async fn run(worker: &Rc<Worker>, proposal: &mut Proposal, mut terms:
             ..Effort::default()
         };
     } else {
+        // This task may start the driver of a lane, which serves other clients too.
+        let parent = (!is_single).then(|| current_span::set(None)).flatten();
         report = submit(&node, proposal, terms).await;
+        if parent.is_some() {
+            current_span::set(parent);
+        }
     }
     note_across(worker, proposal, &report, span);
     proposal.hand_back(proposal.outcome.answered);
