@@ -137,7 +137,7 @@ fn add_run(
     let target = &*entrant.target;
     let read_threads = || Vec::from_iter(target.pids().into_iter().map(procfs::thread_times));
     let mut meter = Meter::warm_up(target, entrant.connect(workload, seed)?, WARM_UP)?;
-    let (commits_before, before) = (shared_commits(target.address())?, read_threads());
+    let (surplus_before, before) = (surplus_of_batches(target.address())?, read_threads());
     let (outcome, cpu) = meter.slice(stop)?;
     let threads = ceiling::costs_between(&before, &read_threads(), outcome.operations);
     // A run on keys that have come together would flatter the shape.
@@ -146,21 +146,20 @@ fn add_run(
         names == entrant.names || !workload.commands.contains("@apart"),
         "slots have moved, so the keys may be in one group"
     );
-    row.uses_lanes |= shared_commits(target.address())? > commits_before;
+    row.uses_batches |= surplus_of_batches(target.address())? > surplus_before;
     row.runs.push(figures(&outcome, cpu)?);
     row.threads.push(threads);
     Ok(())
 }
 
-/// The number of batches and joint commits that a node has coordinated.
-fn shared_commits(address: SocketAddr) -> Result<u64> {
-    let (mut admin, mut sum) = (Admin::connect(address)?, 0);
-    for field in ["transaction_batches", "transaction_joint_commits"] {
-        sum += admin
-            .info("transactions", field)?
-            .map_or(Ok(0), |it| it.parse::<u64>())?;
-    }
-    Ok(sum)
+/// The number of two-phase batches that a node has coordinated, minus that of its joint commits.
+fn surplus_of_batches(address: SocketAddr) -> Result<i64> {
+    let mut admin = Admin::connect(address)?;
+    let mut count = |field| -> Result<i64> {
+        let figure = admin.info("transactions", field)?;
+        Ok(figure.map_or(Ok(0), |it| it.parse())?)
+    };
+    Ok(count("transaction_batches")? - count("transaction_joint_commits")?)
 }
 
 /// Defines `@apart`: a key of another group than `orders`, if the shape has several.

@@ -65,7 +65,8 @@ pub(super) fn costs_between(
 }
 
 /// Makes a thread `lane` of the time that the first node's workers need beyond those of a baseline.
-/// One task coordinates all batches of a kind, so that time does not spread over the workers.
+/// One task plans a two-phase batch and merges its replies, so that time does not spread over the workers.
+/// For a joint commit, each connection does that itself.
 pub(super) fn separate_lane(costs: &mut Vec<ThreadCost>, baseline: &[ThreadCost]) {
     let of_baseline = baseline.iter().filter(|it| it.thread == "worker");
     let usual: f64 = of_baseline.map(|it| it.ns_per_operation).sum();

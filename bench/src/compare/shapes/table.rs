@@ -54,8 +54,8 @@ pub(super) struct ShapeRow {
     pub(super) runs: Vec<Figures>,
     /// For each run, where its CPU time was spent.
     pub(super) threads: Vec<Vec<ThreadCost>>,
-    /// True if its requests have shared batches or joint commits.
-    pub(super) uses_lanes: bool,
+    /// True if most of its shared commits have taken two phases.
+    pub(super) uses_batches: bool,
     pub(super) error: Option<String>,
 }
 
@@ -67,7 +67,7 @@ impl ShapeRow {
             is_queue: workload.workers.is_some(),
             runs: Vec::new(),
             threads: Vec::new(),
-            uses_lanes: false,
+            uses_batches: false,
             error: None,
         }
     }
@@ -77,7 +77,7 @@ impl ShapeRow {
         let shape = self
             .shape
             .baseline()
-            .filter(|_| self.uses_lanes)
+            .filter(|_| self.uses_batches)
             .map(|it| it.0);
         let baseline =
             (rows.iter()).find(|it| it.workload == self.workload && Some(it.shape) == shape);
@@ -206,7 +206,7 @@ mod tests {
             is_queue: workload != "set",
             runs: Vec::from_iter(cost.map(run)),
             threads: Vec::new(),
-            uses_lanes: false,
+            uses_batches: false,
             error: cost.is_none().then(String::new),
         });
         let text = overview(&rows).render();
