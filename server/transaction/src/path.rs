@@ -103,10 +103,7 @@ fn choose(
         && fit.bytes <= MAX_BATCH_BYTES;
     match fit.class.is_central {
         false if may_be_joint && node.uses(Optimization::JointShares) => Path::JointShares(fit),
-        // A pop may have to be withdrawn.
-        true if may_be_joint && !fit.class.takes && node.uses(Optimization::JointSteps) => {
-            Path::JointSteps(fit)
-        }
+        true if may_be_joint && node.uses(Optimization::JointSteps) => Path::JointSteps(fit),
         _ => Path::TwoPhases(fit, contended),
     }
 }

@@ -28,11 +28,11 @@ const ITEMS: [&str; 16] = [
     "DEL us:own",
     "EVAL \"redis.call('incr', KEYS[1])\" 1 eu:own",
     "MULTI\nINCR us:other\nEVAL \"redis.call('incr', KEYS[1])\" 1 us:lent\nEXEC",
-    "MULTI\nINCR us:other\nEVAL \"redis.call('incr', 'eu:own')\" 1 us:lent\nEXEC",
+    "MULTI\nINCR us:other\nEVAL \"redis.call('incr', 'eu:own') -- AT_ONCE\" 1 us:lent\nEXEC",
 ];
 
 /// Items whose keys are all named by one of them, so that no rehearsal tells which groups the scripts use.
-const UNREHEARSED_ITEMS: [usize; 5] = [1, 13, 14, 15, 2];
+const UNREHEARSED_ITEMS: [usize; 5] = [1, 2, 13, 14, 15];
 
 /// The items without scripts and loans, which the decider runs on its keyspace.
 const SIMPLE_ITEMS: [usize; 7] = [0, 1, 4, 5, 6, 11, 12];
@@ -64,7 +64,8 @@ fn run(client: &mut Lines, items: &[&str], at_once: usize) -> Entries {
     ]);
     let mut replies = Vec::new();
     for pipeline in items.chunks(at_once).map(|it| it.join("\n")) {
-        client.send(&pipeline);
+        // The node is not to know from a run of single items which groups a script uses.
+        client.send(&pipeline.replace("AT_ONCE", &at_once.to_string()));
         replies.extend(pipeline.lines().map(|_| client.read()));
         // Only a lone transaction may add its entries after the reply.
         if at_once == 1 {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::thread;
 
 use bailiwick_harness::lines::Lines;
-use bailiwick_harness::server::Server;
+use bailiwick_harness::server::{Server, wait_until};
 
 use super::joint_scripts::{load, start, unsynced_shards};
 use super::shards::joint_commits;
@@ -140,4 +140,101 @@ fn a_client_that_caches_hears_of_the_keys_that_its_scripts_have_read() {
             );
         }
     });
+}
+
+/// Sends a blocking request on each of so many new connections, one after the other.
+fn block(server: &Server, count: usize, request: &str) -> Vec<Lines> {
+    let admin = &mut server.lines();
+    let waiters = (1..=count).map(|blocked| {
+        let mut waiter = server.lines();
+        waiter.send(request);
+        let is_blocked = || admin.info("clients", "blocked_clients") == blocked.to_string();
+        wait_until("it waits", is_blocked).unwrap();
+        waiter
+    });
+    waiters.collect()
+}
+
+/// The number of joint commits and two-phase batches so far, and that of the returns from the latter.
+fn commits_and_returns(client: &mut Lines) -> [u64; 2] {
+    let mut figure = |name| client.info("transactions", name).parse::<u64>().unwrap();
+    let commits = figure("transaction_joint_commits") + figure("transaction_batches");
+    [commits, figure("transaction_batch_returns")]
+}
+
+#[test]
+fn scripts_that_only_push_for_idle_workers_share_their_commit() {
+    on_both_paths(|server, [a, b]| {
+        let client = &mut server.lines();
+        for (request, queue) in [
+            (format!("BRPOP {b}popped 0"), format!("{b}popped")),
+            (
+                format!("BRPOPLPUSH {b}moved {b}active 0"),
+                format!("{b}moved"),
+            ),
+        ] {
+            let add = "r('incr', KEYS[1]) r('lpush', KEYS[2], ARGV[1])";
+            let add = load(client, add, [a, &queue]);
+            let waiters = block(server, SCRIPTS, &request);
+            let [commits, returns] = commits_and_returns(client);
+            let replies = run(client, (0..SCRIPTS).map(|job| format!("{add} job-{job}")));
+            assert_eq!(replies, ["$-1"; SCRIPTS]);
+            assert_eq!(
+                commits_and_returns(client),
+                [commits + 1, returns],
+                "{request}"
+            );
+            for (job, mut waiter) in waiters.into_iter().enumerate() {
+                assert!(waiter.read().ends_with(&format!("|job-{job}")));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_script_that_looks_finds_the_waiters_of_its_pipeline_served() {
+    on_both_paths(|server, [a, b]| {
+        let (queue, active) = (format!("{b}queue"), format!("{b}active"));
+        for (look, reply) in [
+            ("return r('llen', KEYS[2])", ":0"),
+            ("return r('lpush', KEYS[2], 'next')", ":1"),
+            ("local n = r('lpush', KEYS[2], 'next') return n", ":1"),
+            ("return select(2, pcall(r, 'lpush', KEYS[2], 'next'))", ":1"),
+            ("r('del', KEYS[2])", "$-1"),
+            ("return r('llen', ARGV[1])", ":1"),
+        ] {
+            let client = &mut server.lines();
+            client.run_all(&[&format!("DEL {queue} {active}")]);
+            let add = "r('incr', KEYS[1]) r('lpush', KEYS[2], 'job')";
+            let [add, script] = [add, look].map(|it| load(client, it, [a, &queue]));
+            let mut waiter = block(server, 1, &format!("BRPOPLPUSH {queue} {active} 0"));
+            let replies = run(
+                client,
+                [add.clone(), format!("{script} {active}")].into_iter(),
+            );
+            assert_eq!(replies, ["$-1", reply], "{look}");
+            assert_eq!(waiter[0].read(), "$3|job", "{look}");
+            run(client, [add.clone(), add].into_iter());
+        }
+    });
+}
+
+#[test]
+fn a_worker_moves_its_jobs_between_shards_in_joint_commits() {
+    let (server, [a, b]) = start(&unsynced_shards());
+    let client = &mut server.lines();
+    let jobs = String::from_iter((0..SCRIPTS).map(|job| format!(" {job:02}")));
+    client.run_all(&[&format!("LPUSH {a}waiting{jobs}")]);
+    let before = joint_commits(client);
+    for job in 0..SCRIPTS {
+        let reply = client.call(&format!("BRPOPLPUSH {a}waiting {b}active 0"));
+        assert_eq!(reply, format!("$2|{job:02}"));
+    }
+    // A stall of the machine cancels a round.
+    assert!(joint_commits(client) - before > SCRIPTS as u64 / 2);
+    assert_eq!(
+        client.call(&format!("LLEN {b}active")),
+        format!(":{SCRIPTS}")
+    );
+    assert_eq!(client.call(&format!("EXISTS {a}waiting")), ":0");
 }

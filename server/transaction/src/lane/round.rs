@@ -40,6 +40,10 @@ async fn run<N: NodeAccess>(
         _ => return batch,
     };
     let _turn = node.lanes().round_turn.lock().await;
+    // A two-phase commit withdraws a pop whose client has left.
+    if batch.iter().any(|it| it.proposal.request.is_withdrawn()) {
+        return batch;
+    }
     let Some(round) = node.begin_round(work) else {
         return batch;
     };

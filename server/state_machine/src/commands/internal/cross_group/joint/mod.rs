@@ -12,6 +12,7 @@ mod logged_calls;
 mod source;
 #[cfg(test)]
 mod tests;
+mod waking;
 
 use std::sync::Arc;
 
@@ -153,17 +154,16 @@ impl JointSteps {
         let (mut replies, mut ends, mut spent_steps) = (Vec::new(), Vec::new(), 0);
         let out = &mut Encoder::limited(&mut replies, self.protocol, &MAX_REPLY_BYTES);
         for (index, step) in self.steps.iter().enumerate() {
-            source.has_successor.set(step.has_successor);
             calls.begin_step(index);
             self.run_step(ctx, &router, index, out)?;
             spent_steps += budget.spent_steps() * u64::from(step.command.runs_script());
+            if let Some(id) = step.ends_item {
+                source.end_item(index + 1, id, step.has_successor);
+            }
             if source.has_failed() || router.is_stopped() || spent_steps > MAX_SCRIPT_STEPS {
                 return None;
             }
             ends.push(out.position());
-            if let Some(id) = step.ends_item {
-                source.end_item(index + 1, id);
-            }
         }
         let last = GroupTime {
             told_us: ctx.scripts.told_us(),
