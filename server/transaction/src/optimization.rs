@@ -20,7 +20,7 @@ pub enum Optimization {
     JointSteps,
     /// Short pipelines with scripts are rarely batched while batches return them.
     ShortScriptsApart,
-    /// A lane waits for the clients that it has just answered.
+    /// A lane waits for the clients that it has just answered, and so do the releases of their batch.
     Linger,
     /// `_FORGET` waits for another write to its group.
     LateForget,

@@ -76,8 +76,8 @@ impl NodeGroups {
         DEFERRED.with_borrow_mut(|it| it.entry(group).or_default().push(command));
     }
 
-    /// Leaves releases to the next turn. Their copies from here wait for other writes, unless no turn follows.
-    pub(super) fn pass_on(&self, mut turn: SharedTurn, releases: Vec<Release>) -> Vec<SentCommand> {
+    /// Lets each release wait for the next write to its group.
+    pub(super) fn defer_releases(&self, releases: &[Release]) -> Vec<SentCommand> {
         let deferred = releases.iter().map(|release| -> SentCommand {
             let (sender, sent) = oneshot::channel();
             self.defer(release.group, release.command(), Some(sender));
@@ -88,10 +88,23 @@ impl NodeGroups {
                 }
             })
         });
-        let (deferred, participants) = (
-            deferred.collect(),
-            Vec::from_iter(releases.iter().map(|it| it.group)),
-        );
+        deferred.collect()
+    }
+
+    /// Ends the wait in all groups for which a release waits.
+    pub(super) fn send_deferred_releases(&self) {
+        let groups = DEFERRED.with_borrow(|all| {
+            let with_release = all
+                .iter()
+                .filter(|it| it.1.iter().any(|it| it.sent.is_some()));
+            Vec::from_iter(with_release.map(|it| *it.0))
+        });
+        groups.into_iter().for_each(|it| self.send_deferred(it));
+    }
+
+    /// Leaves releases to the next turn. Their copies from here wait for other writes, unless no turn follows.
+    pub(super) fn pass_on(&self, mut turn: SharedTurn, releases: Vec<Release>) -> Vec<SentCommand> {
+        let deferred = self.defer_releases(&releases);
         rare::mark("releases-passed-on");
         turn.end(releases);
         let groups = Self::new(&self.worker, &ProposalRequest::default());
@@ -100,9 +113,7 @@ impl NodeGroups {
                 .await
                 .is_ok()
             {
-                participants
-                    .into_iter()
-                    .for_each(|it| groups.send_deferred(it));
+                groups.send_deferred_releases();
             }
         });
         deferred

@@ -106,6 +106,14 @@ impl NodeAccess for NodeGroups {
         self.shared_turn.replace(Some(turn));
     }
 
+    fn delay_releases(&mut self) {
+        self.delays_releases = true;
+    }
+
+    fn send_delayed(&self) {
+        self.send_deferred_releases();
+    }
+
     fn note_silent(&self, group: GroupId) {
         silent_groups::note(&self.worker, group);
     }

@@ -57,6 +57,7 @@ pub(crate) struct NodeGroups {
     pub(super) shared_turn: RefCell<Option<SharedTurn>>,
     /// See [`GroupAccess::inherits_releases`].
     pub(super) inherits_releases: bool,
+    pub(super) delays_releases: bool,
     /// Counts the replies of groups, from the first one on.
     memory: OnceCell<Arc<MemoryAccount>>,
 }
@@ -77,6 +78,7 @@ impl NodeGroups {
             turn: Turn::default(),
             shared_turn: RefCell::new(None),
             inherits_releases: false,
+            delays_releases: false,
             memory: OnceCell::new(),
         }
     }
@@ -184,6 +186,7 @@ impl GroupAccess for NodeGroups {
             .filter(|it| self.author == 0 && it.may_pass_on(&releases))
         {
             Some(turn) => self.pass_on(turn, releases),
+            None if self.delays_releases && self.author == 0 => self.defer_releases(&releases),
             None => releases
                 .into_iter()
                 .map(|it| self.send(it.group, &it.command()))

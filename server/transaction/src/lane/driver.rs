@@ -11,6 +11,7 @@ use super::linger::{EndedBatch, Linger};
 use super::queue::LaneKey;
 use super::submission::{JointWork, Submission};
 use super::{NodeAccess, round};
+use crate::optimization::Optimization;
 use crate::request::named_keys;
 use crate::two_phase::Start;
 use crate::waits::unless;
@@ -41,7 +42,7 @@ async fn drive<N: NodeAccess>(node: N, key: LaneKey) {
             node.yield_now().await;
         }
         let Some(mut batch) = lanes.take(&key) else {
-            return;
+            return node.send_delayed();
         };
         let (proposals, began) = (batch.len(), node.now());
         round::commit(&node, &mut batch).await;
@@ -80,7 +81,15 @@ async fn commit_in_turn<N: NodeAccess>(
         enqueue(node, key, only);
         return None;
     }
-    let (groups, (turn, ended)) = (access_for(node, &batch), oneshot::channel());
+    let (mut groups, (turn, ended)) = (access_for(node, &batch), oneshot::channel());
+    // A lone node does not sync releases, and in far groups they keep no prepare waiting.
+    if batch.len() > 1
+        && key.class.far.is_empty()
+        && !node.is_lone()
+        && node.uses(Optimization::Linger)
+    {
+        groups.delay_releases();
+    }
     let (key_of_batch, began, proposals) = (key.clone(), node.now(), batch.len());
     node.spawn(async move {
         if is_lone {
@@ -97,6 +106,8 @@ async fn commit_in_turn<N: NodeAccess>(
         };
         commit(groups, batch, Start::default(), describe).await;
     });
+    // The new task runs before these leave, so they share the entries of its prepares.
+    node.send_delayed();
     let longest = match key.class.far.is_empty() {
         true => LONGEST_NEAR_TURN,
         false => LONGEST_FAR_TURN,

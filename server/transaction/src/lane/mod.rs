@@ -94,6 +94,12 @@ pub trait NodeAccess: GroupAccess + Sized + 'static {
     /// Sends the releases of the turn before, and holds this one until those of this transaction are due.
     fn begin_shared_turn(&mut self, _: Self::SharedTurn) {}
 
+    /// Keeps the releases of this transaction on its thread until [`Self::send_delayed`], or briefly.
+    fn delay_releases(&mut self) {}
+
+    /// Sends what this thread has delayed.
+    fn send_delayed(&self) {}
+
     /// Lets a group [seem lost](GroupAccess::seems_lost) until it answers again.
     fn note_silent(&self, _: GroupId) {}
 
