@@ -293,8 +293,6 @@ impl Feature {
     pub const ITEMIZED_CALLS: Self = Self(Level::V9);
     /// The parts and verdicts of a batch tell its items apart, so it may have the keys of feeds.
     pub const ITEMIZED_BATCHES: Self = Self(Level::V9);
-    /// A blocked move keeps a pipeline out of a batch only if a pipeline may use its destination.
-    pub const BATCHES_BESIDE_MOVES: Self = Self(Level::V9);
     /// The nodes of a region take turns at keys for which their transactions compete.
     pub const SHARED_TURNS: Self = Self(Level::V9);
 }

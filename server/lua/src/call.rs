@@ -11,9 +11,8 @@ use mlua::{Lua, Table};
 
 use super::convert::{push_ok, push_reply, truncated};
 use super::current::{self, Halt, Running};
-use super::host::CallSite;
 use super::raw::text_at;
-use super::{engine, layout, stock};
+use super::{engine, stock};
 
 const NO_ARGUMENT: &str = "ERR Please specify at least one argument for this redis lib call";
 const BAD_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
@@ -72,7 +71,6 @@ unsafe fn answer(
     // owned here when Lua is called.
     unsafe {
         let reply = current::with(|running| {
-            running.request.is_reply_dropped = layout::drops_results(state);
             let outcome = put_request(state, &mut running.request, running.memory.text_bytes());
             match outcome.map_err(NoReply::Error).and_then(|()| run(running)) {
                 Ok(()) => {}
@@ -157,11 +155,9 @@ fn check_known(running: &mut Running<'_>) -> Result<(), NoReply> {
 fn run(running: &mut Running<'_>) -> Result<(), NoReply> {
     let request = &mut running.request;
     let args = Args::new(&request.bytes, &request.ranges);
-    let site = CallSite {
-        protocol: running.protocol,
-        drops_reply: request.is_reply_dropped,
-    };
-    let work = running.host.call(args, site, &mut request.reply);
+    let work = running
+        .host
+        .call(args, running.protocol, &mut request.reply);
     let bytes = request.bytes.len() + request.reply.len();
     if running.host.has_aborted() {
         running.ended = Some(Halt::ByHost);

@@ -89,8 +89,6 @@ pub(super) struct ScriptRequest {
     pub(super) bytes: Vec<u8>,
     pub(super) ranges: Vec<ArgRange>,
     pub(super) reply: Vec<u8>,
-    /// True if the script does not use that reply.
-    pub(super) is_reply_dropped: bool,
 }
 
 impl ScriptRequest {

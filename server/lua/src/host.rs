@@ -8,7 +8,7 @@ pub trait ScriptHost {
     ///
     /// Returns the number of bytes that the command has scanned, or `None` if the script was aborted
     /// instead.
-    fn call(&mut self, args: Args<'_>, site: CallSite, reply: &mut Vec<u8>) -> Option<u64>;
+    fn call(&mut self, args: Args<'_>, protocol: Protocol, reply: &mut Vec<u8>) -> Option<u64>;
 
     /// Whether the script's user may run a command; `None` if there is no such command.
     fn permits(&self, args: Args<'_>) -> Option<bool>;
@@ -21,14 +21,6 @@ pub trait ScriptHost {
 
     /// Called every [`LOOK_STEPS`](crate::LOOK_STEPS) steps. Returns true to kill the script.
     fn observe(&mut self) -> bool;
-}
-
-/// How a script calls a command.
-#[derive(Clone, Copy)]
-pub struct CallSite {
-    pub protocol: Protocol,
-    /// True if the call is a statement, so that the script learns only of an error.
-    pub drops_reply: bool,
 }
 
 /// Whether a script may write to the process log. A run that may be repeated would write twice.

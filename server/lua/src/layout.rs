@@ -171,34 +171,6 @@ impl Instruction {
     }
 }
 
-/// The beginning of `lua_State`.
-#[repr(C)]
-struct StateHeader {
-    next: *const c_void,
-    /// The type, the marks and the status.
-    bytes: [u8; 3],
-    /// The top, the base and the global state.
-    pointers: [*const c_void; 3],
-    call: *const CallInfo,
-}
-
-/// The beginning of `CallInfo`.
-#[repr(C)]
-struct CallInfo {
-    /// The base, the function, the top and the saved instruction.
-    pointers: [*const c_void; 4],
-    wanted_results: c_int,
-}
-
-/// Whether the running C function was called as a statement, so that its results are dropped.
-///
-/// # Safety
-/// Lua must have called that function with this state.
-pub(super) unsafe fn drops_results(state: *mut ffi::lua_State) -> bool {
-    // SAFETY: as above.
-    unsafe { (*(*state.cast::<StateHeader>()).call).wanted_results == 0 }
-}
-
 /// A C array, whose address may be null if it is empty.
 ///
 /// # Safety

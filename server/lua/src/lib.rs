@@ -66,7 +66,7 @@ pub use current::{Halt, LOOK_STEPS, MAX_STEPS};
 pub use engine::{Call, Job};
 pub use finish::{Finish, RaisedError};
 pub use hook::PORTION_STEPS;
-pub use host::{CallSite, LogPermission, ScriptHost};
+pub use host::{LogPermission, ScriptHost};
 pub use library::FunctionInfo;
 pub use random::next_random;
 pub use runner::{RunReport, RunSetup, compile, release_lua_states, run};

@@ -103,7 +103,13 @@ fn choose(
         && fit.bytes <= MAX_BATCH_BYTES;
     match fit.class.is_central {
         false if may_be_joint && node.uses(Optimization::JointShares) => Path::JointShares(fit),
-        true if may_be_joint && node.uses(Optimization::JointSteps) => Path::JointSteps(fit),
+        // The pieces of a move would show other events than the move.
+        true if may_be_joint
+            && !(fit.class.takes && node.shows_order())
+            && node.uses(Optimization::JointSteps) =>
+        {
+            Path::JointSteps(fit)
+        }
         _ => Path::TwoPhases(fit, contended),
     }
 }

@@ -155,68 +155,24 @@ fn block(server: &Server, count: usize, request: &str) -> Vec<Lines> {
     waiters.collect()
 }
 
-/// The number of joint commits and two-phase batches so far, and that of the returns from the latter.
-fn commits_and_returns(client: &mut Lines) -> [u64; 2] {
-    let mut figure = |name| client.info("transactions", name).parse::<u64>().unwrap();
-    let commits = figure("transaction_joint_commits") + figure("transaction_batches");
-    [commits, figure("transaction_batch_returns")]
-}
-
 #[test]
-fn scripts_that_only_push_for_idle_workers_share_their_commit() {
-    on_both_paths(|server, [a, b]| {
-        let client = &mut server.lines();
-        for (request, queue) in [
-            (format!("BRPOP {b}popped 0"), format!("{b}popped")),
-            (
-                format!("BRPOPLPUSH {b}moved {b}active 0"),
-                format!("{b}moved"),
-            ),
-        ] {
-            let add = "r('incr', KEYS[1]) r('lpush', KEYS[2], ARGV[1])";
-            let add = load(client, add, [a, &queue]);
-            let waiters = block(server, SCRIPTS, &request);
-            let [commits, returns] = commits_and_returns(client);
-            let replies = run(client, (0..SCRIPTS).map(|job| format!("{add} job-{job}")));
-            assert_eq!(replies, ["$-1"; SCRIPTS]);
-            assert_eq!(
-                commits_and_returns(client),
-                [commits + 1, returns],
-                "{request}"
-            );
-            for (job, mut waiter) in waiters.into_iter().enumerate() {
-                assert!(waiter.read().ends_with(&format!("|job-{job}")));
-            }
-        }
-    });
-}
-
-#[test]
-fn a_script_that_looks_finds_the_waiters_of_its_pipeline_served() {
-    on_both_paths(|server, [a, b]| {
-        let (queue, active) = (format!("{b}queue"), format!("{b}active"));
-        for (look, reply) in [
-            ("return r('llen', KEYS[2])", ":0"),
-            ("return r('lpush', KEYS[2], 'next')", ":1"),
-            ("local n = r('lpush', KEYS[2], 'next') return n", ":1"),
-            ("return select(2, pcall(r, 'lpush', KEYS[2], 'next'))", ":1"),
-            ("r('del', KEYS[2])", "$-1"),
-            ("return r('llen', ARGV[1])", ":1"),
-        ] {
-            let client = &mut server.lines();
-            client.run_all(&[&format!("DEL {queue} {active}")]);
-            let add = "r('incr', KEYS[1]) r('lpush', KEYS[2], 'job')";
-            let [add, script] = [add, look].map(|it| load(client, it, [a, &queue]));
-            let mut waiter = block(server, 1, &format!("BRPOPLPUSH {queue} {active} 0"));
-            let replies = run(
-                client,
-                [add.clone(), format!("{script} {active}")].into_iter(),
-            );
-            assert_eq!(replies, ["$-1", reply], "{look}");
-            assert_eq!(waiter[0].read(), "$3|job", "{look}");
-            run(client, [add.clone(), add].into_iter());
-        }
-    });
+fn each_script_of_a_pipeline_serves_a_waiter_and_none_takes_two_phases() {
+    let (server, [a, b]) = start(&unsynced_shards());
+    let (client, marker) = (&mut server.lines(), format!("{b}marker"));
+    let add = "r('incr', KEYS[1]) r('zadd', KEYS[2], 0, 'work')";
+    let add = load(client, add, [&a, &marker]);
+    // One is left, so the key is awaited until the end.
+    let waiters = block(&server, SCRIPTS + 1, &format!("BZPOPMIN {marker} 0"));
+    let before = joint_commits(client);
+    assert_eq!(
+        run(client, (0..SCRIPTS).map(|_| add.clone())),
+        ["$-1"; SCRIPTS]
+    );
+    for mut waiter in waiters.into_iter().take(SCRIPTS) {
+        assert!(waiter.read().ends_with("|work|$1|0"));
+    }
+    // A stall of the machine cancels a round.
+    assert!(joint_commits(client) - before > SCRIPTS as u64 / 2);
 }
 
 #[test]
@@ -225,6 +181,7 @@ fn a_worker_moves_its_jobs_between_shards_in_joint_commits() {
     let client = &mut server.lines();
     let jobs = String::from_iter((0..SCRIPTS).map(|job| format!(" {job:02}")));
     client.run_all(&[&format!("LPUSH {a}waiting{jobs}")]);
+    client.run_all(&["CONFIG RESETSTAT"]);
     let before = joint_commits(client);
     for job in 0..SCRIPTS {
         let reply = client.call(&format!("BRPOPLPUSH {a}waiting {b}active 0"));
@@ -236,5 +193,13 @@ fn a_worker_moves_its_jobs_between_shards_in_joint_commits() {
         client.call(&format!("LLEN {b}active")),
         format!(":{SCRIPTS}")
     );
-    assert_eq!(client.call(&format!("EXISTS {a}waiting")), ":0");
+    assert_eq!(
+        client.call(&format!("LMOVE {a}waiting {b}active LEFT LEFT")),
+        "$-1"
+    );
+    // `LLEN` was the only read.
+    let reads = |client: &mut Lines| {
+        ["keyspace_hits", "keyspace_misses"].map(|it| client.info("stats", it))
+    };
+    assert_eq!(reads(client), ["1", "0"]);
 }

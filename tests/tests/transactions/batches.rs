@@ -173,7 +173,7 @@ fn short_pipelines_stop_joining_batches_that_a_waiter_returns() {
         client.info("clients", "blocked_clients") == "1"
     })
     .unwrap();
-    let script = "EVAL \"return redis.call('INCR', KEYS[1]) + redis.call('ZCARD', KEYS[2])\" 2 us:n eu:marker";
+    let script = "EVAL \"return redis.call('INCR', KEYS[1])\" 2 us:n eu:marker";
     for round in 0..100 {
         client.send(&[script; 2].join("\n"));
         assert_eq!(

@@ -6,14 +6,14 @@ use sha1::{Digest, Sha1};
 
 use crate::raw::table_header;
 use crate::{
-    Call, CallSite, Finish, Job, LogPermission, LuaMemory, RunSetup, ScriptHost, ScriptSource,
-    SourceKind, layout, release_lua_states, run,
+    Call, Finish, Job, LogPermission, LuaMemory, RunSetup, ScriptHost, ScriptSource, SourceKind,
+    layout, release_lua_states, run,
 };
 
 struct NoHost;
 
 impl ScriptHost for NoHost {
-    fn call(&mut self, _: Args<'_>, _: CallSite, _: &mut Vec<u8>) -> Option<u64> {
+    fn call(&mut self, _: Args<'_>, _: Protocol, _: &mut Vec<u8>) -> Option<u64> {
         None
     }
 

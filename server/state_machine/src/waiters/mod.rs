@@ -118,24 +118,12 @@ impl Waiters {
         waiters.all(|it| it.kind == AwaitedType::Stream && !it.or_absent)
     }
 
-    /// Whether a waiter of this key moves its element to a list that matters.
-    pub(crate) fn moves_from(&self, key: &[u8], matters: impl Fn(&[u8]) -> bool) -> bool {
+    /// Whether a waiter of this key moves its element on, or also waits for a key that is meant.
+    pub(crate) fn ties_to_others(&self, key: &[u8], is_meant: impl Fn(&[u8]) -> bool) -> bool {
         let mut waiters = self.queues.keys().flat_map(|it| self.of_key(*it, key));
-        waiters.any(|it| {
-            it.moves()
-                .is_some_and(|(_, destination)| matters(destination))
+        waiters.any(|waiter| {
+            waiter.moves().is_some() || waiter.keys.iter().any(|it| **it != *key && is_meant(it))
         })
-    }
-
-    /// Whether a waiter of this key also waits for one that matters.
-    pub(crate) fn also_awaits(&self, key: &[u8], matters: impl Fn(&[u8]) -> bool) -> bool {
-        let mut waiters = self.queues.keys().flat_map(|it| self.of_key(*it, key));
-        waiters.any(|waiter| waiter.keys.iter().any(|it| **it != *key && matters(it)))
-    }
-
-    /// Whether a waiter pushes to this list when it is served.
-    pub(crate) fn is_destination(&self, key: &[u8]) -> bool {
-        self.destinations.contains_key(key)
     }
 
     /// Returns the number of waiters.

@@ -16,7 +16,7 @@ use bailiwick_replication::GroupId;
 
 use super::attempt::Setback;
 use super::coordinator::{Coordinator, Ending, PlanOutline};
-use super::predicting::{PredictionStage, Predictor};
+use super::predicting::Predictor;
 use crate::access::{Distance, GroupAccess};
 use crate::fit::fit;
 use crate::request::{ItemSpan, RequestStep, TransactionRequest};
@@ -81,9 +81,6 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
     pub(super) async fn cut_for(&mut self, setbacks: &mut Vec<Setback>, outline: &PlanOutline) {
         let detours = self.effort.detours;
         let conflicts = std::mem::take(&mut self.cuts.conflicts);
-        let predictor = &self.findings.predictor;
-        let is_unrehearsed = predictor.stage == PredictionStage::Direct
-            && self.request.has_pipeline_that_finds_keys();
         let mut large = Vec::new();
         for setback in std::mem::take(setbacks) {
             match setback {
@@ -95,11 +92,6 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                         continue;
                     }
                     self.cut_keys(|it| *it == *key);
-                }
-                // A rehearsal may show that the scripts leave the waiters of these keys alone.
-                Setback::Excluded(_) if is_unrehearsed => {
-                    self.findings.predictor.reach(PredictionStage::Rehearsed);
-                    continue;
                 }
                 Setback::Excluded(keys) => self.cut_keys(|it| keys.contains(it)),
                 Setback::Silent(group) => {

@@ -334,8 +334,6 @@ impl<'a> TransactionPlan<'a> {
             assignment.mark_steps(&mut table, finds_keys && is_decider);
         }
         let pipeline_finds_keys = finds_keys && request.has_pipeline_that_finds_keys();
-        let forecast = predictor.forecast.as_ref().filter(|_| pipeline_finds_keys);
-        let uses = forecast.and_then(|it| it.pipeline_uses(request));
         let is_foreign = |key: &PlannedKey<'_>| key.group != decider && key.is_central;
         let is_lent = |key: &PlannedKey<'_>| is_foreign(key) && !predictor.is_called(key);
         let (lent, kept): (Vec<_>, Vec<_>) = table.keys.iter().partition(|it| is_lent(it));
@@ -352,16 +350,10 @@ impl<'a> TransactionPlan<'a> {
                 // A script can use any key that the decider has, without naming it.
                 let is_exposed = finds_keys && (key.group == decider || key.is_central);
                 let copied = BatchMarks::COPIED * u8::from(key.is_copied || is_exposed);
-                let (is_reused, is_pipelined) = match &uses {
-                    _ if !is_exposed || !pipeline_finds_keys => (key.is_reused, key.is_pipelined),
-                    Some(uses) => (
-                        uses.observed.contains(key.name),
-                        key.is_pipelined || uses.used.contains(key.name),
-                    ),
-                    None => (true, true),
-                };
-                let reused = BatchMarks::REUSED * u8::from(is_reused);
-                let unpipelined = BatchMarks::UNPIPELINED * u8::from(!is_pipelined);
+                let is_open_to_pipeline = is_exposed && pipeline_finds_keys;
+                let reused = BatchMarks::REUSED * u8::from(key.is_reused || is_open_to_pipeline);
+                let unpipelined =
+                    BatchMarks::UNPIPELINED * u8::from(!key.is_pipelined && !is_open_to_pipeline);
                 assignment.key_marks.push(copied | reused | unpipelined);
             }
         }

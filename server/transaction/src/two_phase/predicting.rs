@@ -82,28 +82,7 @@ pub(super) struct Predictor {
     held_failures: u32,
 }
 
-/// What the pipelines of a batch do in the decider, according to its rehearsal.
-pub(super) struct PipelineUses<'a> {
-    pub(super) used: BTreeSet<&'a [u8]>,
-    /// See [`Prediction::observed`].
-    pub(super) observed: &'a BTreeSet<Key>,
-}
-
 impl Forecast {
-    /// `None` if the rehearsal has not seen all steps.
-    pub(super) fn pipeline_uses(
-        &self,
-        request: &TransactionRequest<'_>,
-    ) -> Option<PipelineUses<'_>> {
-        let item_of = |step| request.items.partition_point(|it| it.steps.end <= step);
-        let steps = self.steps.iter().zip(&self.prediction.used);
-        let pipelined = steps.filter(|(step, _)| request.is_pipelined(item_of(step.0)));
-        Some(PipelineUses {
-            observed: self.prediction.observed.as_ref()?,
-            used: pipelined.flat_map(|it| it.1).map(|key| &**key).collect(),
-        })
-    }
-
     /// For each step that may find keys: its index in the request, and the keys that it has found.
     pub(super) fn found_by_step(
         &self,

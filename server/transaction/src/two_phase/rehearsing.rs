@@ -248,10 +248,6 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
                 && !self.predictor.expects_many_keys,
             has_met_move: terms.has_met_move && self.predictor.expects_many_keys,
             is_batch: self.request.is_batch,
-            following_steps: (plan.decider.steps.iter().enumerate())
-                .filter(|(_, it)| self.request.items[it.item].position > 0)
-                .map(|it| it.0)
-                .collect(),
             is_command: self.request.is_command,
             callable: match self.predictor.stage {
                 PredictionStage::Lending => Some(BTreeSet::new()),

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use bailiwick_authority::transactions::{BatchMarks, TransactionPart, WriteSet};
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_ids::{Feature, Level};
+use bailiwick_ids::Level;
 use bailiwick_keyspace::{Entry, Keyspace, LOOK_AHEAD, ObjectRef, ValueRef};
 
 use super::CrossGroupStep;
@@ -64,23 +64,14 @@ pub(super) fn excluded<'a>(ctx: &WriteContext<'_>, part: &ParsedPart<'a>) -> Vec
     // Waiters are served after the last item, so no later item of a pipeline may depend on what they do.
     if !ctx.waiters.is_empty() {
         let named = LazyCell::new(|| part.keys.iter().collect::<HashSet<_>>());
-        let marked = || part.keys.iter().zip(marks.keys);
-        let pipelined = LazyCell::new(|| {
-            let keys = marked().filter(|it| it.1 & BatchMarks::UNPIPELINED == 0);
-            keys.map(|it| it.0).collect::<HashSet<_>>()
-        });
-        let shows_move = |destination: &[u8]| {
-            ctx.level.lacks(Feature::BATCHES_BESIDE_MOVES)
-                || pipelined.contains(destination)
-                || ctx.waiters.is_awaited(destination)
-        };
-        for (key, mark) in marked() {
+        for (key, mark) in part.keys.iter().zip(marks.keys) {
             if mark & BatchMarks::REUSED != 0
                 && ctx.waiters.is_awaited(key)
                 && !defers_readers(ctx, part, key)
                 || mark & BatchMarks::UNPIPELINED == 0
-                    && (ctx.waiters.moves_from(key, shows_move)
-                        || ctx.waiters.also_awaits(key, |other| named.contains(other)))
+                    && ctx
+                        .waiters
+                        .ties_to_others(key, |other| named.contains(other))
             {
                 excluded.push(key);
             }
@@ -142,7 +133,7 @@ pub(super) fn unread_streams<'a>(
 }
 
 /// Whether a stream has new entries, and still has all of them behind an older one.
-pub(super) fn keeps_new_entries(before: &Entry, after: &Entry) -> bool {
+fn keeps_new_entries(before: &Entry, after: &Entry) -> bool {
     let (before, after) = (before.detached(), after.detached());
     let (ValueRef::Object(ObjectRef::Stream(before)), ValueRef::Object(ObjectRef::Stream(after))) =
         (before.value(), after.value())

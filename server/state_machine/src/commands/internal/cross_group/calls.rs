@@ -43,10 +43,6 @@ pub(super) trait CallSource {
     /// Tells a rehearsal that the next step begins.
     fn begin_step(&self) {}
 
-    /// Notes that the present step *observes* a key: it does more than add elements without looking at
-    /// the reply. It could then tell whether the key's waiters have been served.
-    fn note_observed(&self, _key: &[u8]) {}
-
     /// The place of a key. One that is at hand is in `scratch` afterwards, if it exists.
     fn place(&self, key: &[u8], scratch: &mut Keyspace) -> Result<KeyPlace, Stop>;
 

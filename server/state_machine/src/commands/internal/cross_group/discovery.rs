@@ -76,10 +76,7 @@ pub(super) fn run_decisive(
         if part.head.batch.is_some() {
             let (policies, is_itemized) = (ctx.authority.policies(), part.head.items.is_some());
             let is_observed = |key: &&[u8]| {
-                policies.needs_lone_item(key, is_itemized)
-                    || ctx.waiters.is_awaited(key)
-                    || ctx.level.has(Feature::BATCHES_BESIDE_MOVES)
-                        && ctx.waiters.is_destination(key)
+                policies.needs_lone_item(key, is_itemized) || ctx.waiters.is_awaited(key)
             };
             let mut excluded = scratch.undescribed();
             excluded.extend(missing.iter().map(|key| &**key).filter(is_observed));

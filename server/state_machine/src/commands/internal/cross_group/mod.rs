@@ -489,7 +489,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 fn is_release_awaited(ctx: &WriteContext<'_>, part: &ParsedPart<'_>) -> bool {
     let has_blocked_move = ctx.level.has(Feature::TRANSACTION_CALLS)
         && ctx.waiters.has_moves()
-        && (part.keys.iter()).any(|key| ctx.waiters.moves_from(key, |_| true));
+        && (part.keys.iter()).any(|key| ctx.waiters.ties_to_others(key, |_| false));
     let is_fed = |key| ctx.authority.policies().concerns_feed(key);
     has_blocked_move || part.head.items.is_some() && part.keys.iter().any(is_fed)
 }

@@ -16,9 +16,7 @@ use super::calls::{CallSource, KeyPlace, Stop, protocol_of, run_like};
 use super::part::PartStep;
 use super::scratch::run_step;
 use super::{finds_keys, is_listing};
-use crate::commands::{
-    Command, CommandError, Outcome, Supply, WriteCaller, WriteContext, lookup_logged,
-};
+use crate::commands::{Command, CommandError, Outcome, WriteCaller, WriteContext, lookup_logged};
 
 /// An encoded reply that is no error.
 pub(super) type RoutedReply = Result<Vec<u8>, CommandError>;
@@ -33,8 +31,6 @@ pub struct CallRouter<'a> {
     pub(crate) pinned_ms: Option<i64>,
     /// True once a script has called TIME.
     pub(crate) has_read_time: Cell<bool>,
-    /// True while a script runs a command whose reply it does not use.
-    pub(crate) drops_reply: Cell<bool>,
     step_seed: Cell<u64>,
     /// The number of commands that the present step has run.
     commands: Cell<u64>,
@@ -76,7 +72,6 @@ impl<'a> CallRouter<'a> {
             is_resp3: prepared.find(|it| !it.is_scripted).map(|it| it.is_resp3),
             pinned_ms: calls.pin.map(|it| it.steady_ms),
             has_read_time: Cell::new(false),
-            drops_reply: Cell::new(false),
             step_seed: Cell::new(0),
             commands: Cell::new(0),
             written: RefCell::default(),
@@ -121,10 +116,6 @@ impl<'a> CallRouter<'a> {
 
     /// Notes a command, and returns its seed.
     fn begin(&self, scratch: &Keyspace, command: &Command, args: Args<'_>) -> u64 {
-        if !self.drops_reply.get() || !matches!(Supply::of(command, args), Supply::Elements(..)) {
-            let keys = command.keys.indexes(args);
-            keys.for_each(|at| self.source.note_observed(args.arg(at)));
-        }
         let mut written = self.written.borrow_mut();
         let is_noted = self.may_list && command.is_write();
         for at in command.keys.indexes(args).filter(|_| is_noted) {
@@ -164,7 +155,6 @@ impl<'a> CallRouter<'a> {
         ctx.random = mix(self.seed, index as u64);
         self.step_seed.set(ctx.random);
         self.commands.set(0);
-        self.drops_reply.set(false);
         if command.runs_script() {
             return run_step(ctx, caller, step, out);
         }

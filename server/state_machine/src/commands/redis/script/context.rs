@@ -5,7 +5,7 @@ use std::cell::Cell;
 use bailiwick_authority::authority::NotServed;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_ids::Level;
-use bailiwick_lua::{CallSite, LogPermission, ScriptHost};
+use bailiwick_lua::{LogPermission, ScriptHost};
 
 use super::answers::Question;
 use super::call;
@@ -109,11 +109,8 @@ impl ScriptContext<'_, '_> {
 }
 
 impl ScriptHost for ScriptContext<'_, '_> {
-    fn call(&mut self, args: Args<'_>, site: CallSite, reply: &mut Vec<u8>) -> Option<u64> {
-        self.protocol = site.protocol;
-        if let Some(router) = self.input.calls {
-            router.drops_reply.set(site.drops_reply);
-        }
+    fn call(&mut self, args: Args<'_>, protocol: Protocol, reply: &mut Vec<u8>) -> Option<u64> {
+        self.protocol = protocol;
         call::run(self, args, reply)
     }
 

@@ -12,7 +12,6 @@ mod logged_calls;
 mod source;
 #[cfg(test)]
 mod tests;
-mod waking;
 
 use std::sync::Arc;
 
@@ -30,8 +29,9 @@ use super::{CallRouter, GroupView, KeyScope};
 use crate::commands::redis::script::GivenAnswers;
 use crate::commands::reply_end::replace_reply;
 use crate::commands::{
-    ANONYMOUS_READER, Answers, CommandError, CommandRef, Counters, DeniedCalls, Keys, QUICK_STEPS,
-    ScriptInput, ScriptReads, Scripts, ShownCall, StepBudget, WriteCaller, WriteContext,
+    ANONYMOUS_READER, Answers, CommandError, CommandRef, Counters, DeniedCalls, Group, Keys,
+    QUICK_STEPS, ScriptInput, ScriptReads, Scripts, ShownCall, Split, StepBudget, WriteCaller,
+    WriteContext,
 };
 use crate::waiters::Waiters;
 use source::ShardSource;
@@ -154,16 +154,17 @@ impl JointSteps {
         let (mut replies, mut ends, mut spent_steps) = (Vec::new(), Vec::new(), 0);
         let out = &mut Encoder::limited(&mut replies, self.protocol, &MAX_REPLY_BYTES);
         for (index, step) in self.steps.iter().enumerate() {
+            source.has_successor.set(step.has_successor);
             calls.begin_step(index);
             self.run_step(ctx, &router, index, out)?;
             spent_steps += budget.spent_steps() * u64::from(step.command.runs_script());
-            if let Some(id) = step.ends_item {
-                source.end_item(index + 1, id, step.has_successor);
-            }
             if source.has_failed() || router.is_stopped() || spent_steps > MAX_SCRIPT_STEPS {
                 return None;
             }
             ends.push(out.position());
+            if let Some(id) = step.ends_item {
+                source.end_item(index + 1, id);
+            }
         }
         let last = GroupTime {
             told_us: ctx.scripts.told_us(),
@@ -222,9 +223,18 @@ impl JointSteps {
             }),
             ..*ctx.script
         };
+        let (hits, misses) = (ctx.counters.hits.get(), ctx.counters.misses.get());
         let outcome = ctx.with_script(&script, |ctx| {
             router.run_step(ctx, WriteCaller::CrossGroup, index, &step, out)
         });
+        if own.command.split == Split::Sources
+            && own.command.is_write()
+            && own.command.group != Group::Stream
+        {
+            // Its pieces read, but a pop or move does not count as a read.
+            ctx.counters.hits.set(hits);
+            ctx.counters.misses.set(misses);
+        }
         match outcome {
             _ if out.is_cut() => return None,
             Err(CommandError::StepBudget | CommandError::NotServed(_)) => return None,

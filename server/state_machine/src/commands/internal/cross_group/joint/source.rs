@@ -13,9 +13,7 @@ use bailiwick_ids::{Feature, GroupId};
 use bailiwick_keyspace::{Entry, Keyspace, NewValue};
 
 use super::logged_calls::CallLog;
-use super::waking::LateWaiters;
 use super::{ShardCalls, WaitingShard};
-use crate::commands::internal::cross_group::batch::keeps_new_entries;
 use crate::commands::internal::cross_group::calls::{CallSource, KeyPlace, Stop, parse_call};
 use crate::commands::internal::cross_group::sandbox::Sandbox;
 use crate::commands::internal::cross_group::scratch::{add_copy, merge_access};
@@ -34,8 +32,9 @@ pub(super) struct ShardSource<'a> {
     floor: TimeFloor,
     /// True if all shards can log which item has made a call.
     pub(super) is_itemized: bool,
-    /// True once the run is known not to count.
-    is_spoiled: Cell<bool>,
+    /// See [`JointStep::has_successor`](super::JointStep::has_successor).
+    pub(super) has_successor: Cell<bool>,
+    has_undone_script: Cell<bool>,
     copies: RefCell<ShardCopies>,
 }
 
@@ -51,7 +50,6 @@ struct ShardCopies {
     /// The first shard that the running item has called, and whether it has called another one.
     first_called: Option<usize>,
     is_across: bool,
-    late_waiters: LateWaiters,
 }
 
 struct CopiedKey {
@@ -71,17 +69,6 @@ impl WaitingShard<'_> {
         authority.not_served(key).is_none()
             && authority.homeless(key).is_none()
             && !authority.policies().needs_lone_item(key, is_itemized)
-    }
-
-    /// Whether the readers of a stream may not find all entries that its copy has got.
-    fn may_miss_entries(&self, key: &[u8], copy: Option<&Sandbox>) -> bool {
-        let is_complete = |(database, before): (usize, &Entry)| {
-            let after = copy.and_then(|it| it.keyspace.entry(database, key));
-            after.is_some_and(|it| keeps_new_entries(before, it))
-        };
-        let mut entries = self.entries(key).peekable();
-        self.waiters.has_only_readers(key)
-            && (entries.peek().is_none() || !entries.all(is_complete))
     }
 
     /// The living entries of a key, with their databases.
@@ -106,7 +93,6 @@ impl<'a> ShardSource<'a> {
             max_claim_bytes: u64::MAX,
             first_called: None,
             is_across: false,
-            late_waiters: LateWaiters::default(),
         };
         Self {
             shards,
@@ -115,7 +101,8 @@ impl<'a> ShardSource<'a> {
                 .iter()
                 .all(|it| it.level.has(Feature::ITEMIZED_CALLS)),
             counters,
-            is_spoiled: Cell::new(false),
+            has_successor: Cell::new(false),
+            has_undone_script: Cell::new(false),
             copies: RefCell::new(copies),
         }
     }
@@ -128,17 +115,12 @@ impl<'a> ShardSource<'a> {
             .iter()
             .flatten()
             .map(|it| it.claimed_bytes());
-        self.is_spoiled.get() || claims.sum::<u64>() > copies.max_claim_bytes
+        self.has_undone_script.get() || claims.sum::<u64>() > copies.max_claim_bytes
     }
 
     /// Ends a command, script or `MULTI`.
-    pub(super) fn end_item(&self, serial: usize, id: TransactionId, has_successor: bool) {
+    pub(super) fn end_item(&self, serial: usize, id: TransactionId) {
         let copies = &mut *self.copies.borrow_mut();
-        for (key, at) in copies.late_waiters.end_item(has_successor) {
-            if self.shards[at].may_miss_entries(&key, copies.sandboxes[at].as_deref()) {
-                self.is_spoiled.set(true);
-            }
-        }
         let is_across = std::mem::take(&mut copies.is_across);
         copies.first_called = None;
         for (log, shard) in copies
@@ -217,17 +199,6 @@ impl<'a> ShardSource<'a> {
 }
 
 impl CallSource for ShardSource<'_> {
-    fn note_observed(&self, key: &[u8]) {
-        if self
-            .copies
-            .borrow()
-            .late_waiters
-            .would_take(key, self.shards)
-        {
-            self.is_spoiled.set(true);
-        }
-    }
-
     fn place(&self, key: &[u8], _: &mut Keyspace) -> Result<KeyPlace, Stop> {
         Ok(KeyPlace::Called(self.shards[self.copy(key)?].group()))
     }
@@ -240,8 +211,9 @@ impl CallSource for ShardSource<'_> {
         let (command, request) = parse_call(&call).map_err(|_| Stop)?;
         let args = request.get(0);
         let keys = || command.keys.indexes(args).map(|at| args.arg(at));
+        let wakes_waiter = || command.is_write() && keys().any(|it| shard.waiters.is_awaited(it));
         if call.database >= sandbox.keyspace.databases()
-            || keys().any(|key| copies.late_waiters.would_affect(key, self.shards))
+            || self.has_successor.get() && wakes_waiter()
         {
             return Err(Stop);
         }
@@ -256,9 +228,6 @@ impl CallSource for ShardSource<'_> {
             return Ok(answer);
         }
         for key in keys() {
-            if answer.has_changed {
-                copies.late_waiters.note_change(key, (at, shard));
-            }
             copies.keys.get_mut(key).ok_or(Stop)?.is_logged = true;
         }
         copies.logged_bytes += request.bytes_len();
@@ -282,11 +251,11 @@ impl CallSource for ShardSource<'_> {
     }
 
     fn rewind(&self, _: usize) {
-        self.is_spoiled.set(true);
+        self.has_undone_script.set(true);
     }
 
     fn undone(&self, _: usize, _: &CommandError) {
-        self.is_spoiled.set(true);
+        self.has_undone_script.set(true);
     }
 }
 

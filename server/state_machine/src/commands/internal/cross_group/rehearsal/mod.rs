@@ -106,8 +106,6 @@ pub struct RehearsalSetup {
     pub has_met_move: bool,
     /// True if the steps are those of a batch.
     pub is_batch: bool,
-    /// The indexes of the steps before which their pipeline has another item.
-    pub following_steps: BTreeSet<usize>,
     /// True if the only step is the whole request, so that its error is the client's.
     pub is_command: bool,
     /// The participants that may receive calls; `None` if all may.
@@ -137,9 +135,6 @@ pub struct Prediction {
     pub key_counts: Vec<u64>,
     /// The keys of each step, in the order of their first use.
     pub used: Vec<Vec<Key>>,
-    /// The keys that the [following steps](RehearsalSetup::following_steps) use for more than adding
-    /// elements unseen. `None` if the run has stopped early.
-    pub observed: Option<BTreeSet<Key>>,
     /// True if a script may call `TIME`.
     pub reads_time: bool,
     /// True if a participant may choose IDs of a stream, which then have to agree with that time.
@@ -572,7 +567,6 @@ impl Rehearsal {
             large: large.map(|it| it.0.clone()).collect(),
             key_counts: self.key_counts(),
             used: record.used,
-            observed: (!record.lacks_whole).then_some(record.observed),
             verdict_bytes: record.verdict_bytes,
             // A run that lacks a value has stopped early.
             reads_time: record.reads_time || record.lacks_whole,

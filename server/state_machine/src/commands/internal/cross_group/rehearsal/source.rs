@@ -49,8 +49,6 @@ pub(super) struct RunRecord {
     pub(super) began: u64,
     /// By step, in the order of their first use.
     pub(super) used: Vec<Vec<Key>>,
-    /// See [`Prediction::observed`](super::Prediction::observed).
-    pub(super) observed: BTreeSet<Key>,
     /// The keys that patterns of SORT have not found at hand.
     pub(super) missed: BTreeSet<Key>,
     /// Number of guessed replies, and of uses of keys that only looked absent.
@@ -330,14 +328,6 @@ impl CallSource for RehearsedSource<'_> {
         let record = &mut state.record;
         record.used.push(Vec::new());
         record.step_starts.push(record.calls.len());
-    }
-
-    fn note_observed(&self, key: &[u8]) {
-        let state = &mut *self.0.borrow_mut();
-        let (step, observed) = (state.record.used.len() - 1, &mut state.record.observed);
-        if state.rehearsal.setup.following_steps.contains(&step) && !observed.contains(key) {
-            observed.insert(key.into());
-        }
     }
 
     fn place(&self, key: &[u8], scratch: &mut Keyspace) -> Result<KeyPlace, Stop> {

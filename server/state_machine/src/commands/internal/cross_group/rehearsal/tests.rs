@@ -84,7 +84,6 @@ impl TwoGroups {
             stops_at_many_keys: false,
             has_met_move: false,
             is_batch: false,
-            following_steps: BTreeSet::new(),
             is_command: false,
             callable: None,
             census: Vec::new(),
