@@ -48,19 +48,22 @@ enum Path {
 /// If this is dropped, a commit that has begun still ends in order.
 pub async fn submit(node: &impl NodeAccess, proposal: &mut Proposal, mut terms: Terms) -> Report {
     let (mut earlier, mut has_failed_snapshots) = (Effort::default(), false);
+    let mut was_returned = false;
     loop {
         let path = choose(node, &proposal.request, &mut terms, has_failed_snapshots);
-        match path {
-            Path::Snapshot => has_failed_snapshots = true,
-            _ => terms.stays_alone = true,
-        }
+        let is_snapshot = matches!(path, Path::Snapshot);
         let mut report = take(node, path, proposal, terms.met.clone()).await;
         report.effort.add_earlier(earlier);
         if proposal.is_answered() || proposal.request.items.len() > 1 {
             report.effort.has_failed |= proposal.outcome.is_uncertain;
+            report.was_returned = was_returned;
             return report;
         }
         earlier = report.effort;
+        match is_snapshot {
+            true => has_failed_snapshots = true,
+            false => (terms.stays_alone, was_returned) = (true, true),
+        }
     }
 }
 

@@ -3,6 +3,8 @@
 //! That request is repeated by itself, and those behind it are handed back and proposed again. What
 //! is kept here bounds the work and the time if that happens over and over.
 
+use std::cell::Cell;
+
 use bailiwick_authority::authority::NotServed;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, Optimization, Payoff};
@@ -29,6 +31,8 @@ pub(crate) struct Resumption {
     pub(crate) unbatched_until: usize,
     /// Number of requests that are kept out when such a batch next returns one.
     unbatched_stretch: usize,
+    /// True once such a batch has returned a single request, whose successors would set back the next ones.
+    pub(crate) has_single_return: Cell<bool>,
     /// Number of requests that are looked at for the next such batch.
     pub(crate) look_ahead: usize,
     /// Keeps short pipelines with scripts out of batches, which return them if any key is awaited.
@@ -44,6 +48,7 @@ impl Default for Resumption {
             wary_proposals: 0,
             unbatched_until: 0,
             unbatched_stretch: 1,
+            has_single_return: Cell::new(false),
             look_ahead: MAX_BATCH_STEPS,
             short_script_payoff: Payoff::default(),
         }
@@ -56,6 +61,7 @@ impl Resumption {
         (self.max_items, self.max_scattered) = (usize::MAX, usize::MAX);
         self.stalled.clear();
         (self.unbatched_until, self.unbatched_stretch) = (0, 1);
+        self.has_single_return.set(false);
         self.look_ahead = MAX_BATCH_STEPS;
     }
 
@@ -75,11 +81,6 @@ impl Resumption {
     /// Whether the requests from this index on may be gathered for a batch across groups.
     pub(crate) fn may_batch(&self, first: usize) -> bool {
         first >= self.unbatched_until && self.stalled.is_empty()
-    }
-
-    /// Whether such a batch has returned one of these requests, which would set back the next one, too.
-    pub(crate) fn had_return(&self) -> bool {
-        self.unbatched_stretch > 1
     }
 
     /// Whether a pipeline that fits such a batch should join it.

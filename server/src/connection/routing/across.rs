@@ -12,7 +12,8 @@ use bailiwick_state_machine::commands::{
     CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
 };
 use bailiwick_transaction::{
-    Effort, GroupAccess, Optimization, Report, Terms, locks_whole_groups, named_keys, submit,
+    BatchFit, Effort, GroupAccess, Optimization, Report, Terms, locks_whole_groups, named_keys,
+    submit,
 };
 
 use super::ask::prepared;
@@ -216,16 +217,13 @@ impl Routing {
         cache: &mut CacheChecks,
         proposal: &mut Proposal,
     ) {
-        let terms = Terms {
-            fit: self.batch_fit.as_deref_mut().map(std::mem::take),
-            ..self.terms()
-        };
+        let fit = self.batch_fit.as_deref_mut().map(std::mem::take);
         if self.is_batch() {
             for summoned in blocking::summon_in_other_groups(&caller.worker, &proposal.request) {
                 blocking::await_summoned(summoned).await;
             }
         }
-        let report = run(&caller.worker, proposal, terms).await;
+        let report = self.run_across(&caller.worker, proposal, fit).await;
         if self.is_batch() {
             self.resumption.note_batch(proposal);
         }
@@ -257,7 +255,7 @@ impl Routing {
             proposal.request.reader = caller.session.caching_client();
             defer_own_messages(caller);
         }
-        let report = run(worker, &mut proposal, self.terms()).await;
+        let report = self.run_across(worker, &mut proposal, None).await;
         for (_, call) in proposal.outcome.denied.drain(..) {
             caller.note_denied(AclLogContext::Lua, call, command);
         }
@@ -268,10 +266,21 @@ impl Routing {
         proposal
     }
 
-    fn terms(&self) -> Terms {
-        Terms {
-            stays_alone: self.resumption.had_return(),
-            ..Terms::default()
-        }
+    /// Like [`run`], for items of this connection's pipeline.
+    async fn run_across(
+        &self,
+        worker: &Rc<Worker>,
+        proposal: &mut Proposal,
+        fit: Option<BatchFit>,
+    ) -> Report {
+        let has_single_return = &self.resumption.has_single_return;
+        let terms = Terms {
+            fit,
+            stays_alone: has_single_return.get(),
+            met: None,
+        };
+        let report = run(worker, proposal, terms).await;
+        has_single_return.update(|it| it || report.was_returned);
+        report
     }
 }

@@ -43,6 +43,7 @@ pub(super) async fn commit<N: NodeAccess>(
     let (applied, pending) = watch::channel(Vec::from_iter(participants));
     let report = Report {
         effort,
+        was_returned: false,
         found: Arc::new(conclusion.found),
         released: releases.as_ref().map(|it| ReleaseWatch {
             pending,

@@ -53,6 +53,8 @@ pub struct Report {
     pub effort: Effort,
     /// The keys that the commit has used without naming them, if it has taken two phases.
     pub found: Arc<BTreeSet<Key>>,
+    /// True if its only item has had to leave a batch.
+    pub was_returned: bool,
     /// Set if it has committed in two phases.
     pub released: Option<ReleaseWatch>,
 }
