@@ -19,6 +19,7 @@ use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
 use super::room::{self, RoomScope};
+use super::settling::has_restarted;
 use super::source::Stage;
 use super::step::{Answer, End, Step, code};
 use super::window::ChunkWindow;
@@ -187,7 +188,8 @@ fn check_destination(
 /// Settles overdue transactions with another group, many in one round trip.
 fn settle(node: &NodeCore, group: &Group, other: GroupId) -> End {
     let state = group.state();
-    let due = settlements(&state, group.time_ms(&state)).filter(|it| it.other == other);
+    let due = settlements(&state, group.time_ms(&state), |id| has_restarted(node, id))
+        .filter(|it| it.other == other);
     let due: Vec<_> = due.take(SETTLED_AT_ONCE).collect();
     drop(state);
     let is_dropped = (node.cluster_node()).is_some_and(|it| it.directory.view().is_dropped(other));

@@ -486,7 +486,8 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore, pools: &mut TurnPools<'_>) -> Wa
         if is_behind && state.keyspace.databases() > 0 {
             wanted.insert(Key::new(JobKind::Policies, id, b""), Lane::within(id));
         }
-        for Settlement { other, .. } in settlements(&state, group.time_ms(&state)) {
+        let has_restarted = |id| settling::has_restarted(node, id);
+        for Settlement { other, .. } in settlements(&state, group.time_ms(&state), has_restarted) {
             wanted.insert(
                 Key::new(JobKind::Settle(other), id, b""),
                 Lane::within(other),

@@ -11,8 +11,9 @@
 use std::sync::Arc;
 
 use bailiwick_authority::transactions::{CommitRecord, Priority, TransactionId, Verdict};
+use bailiwick_cluster::node_core::NodeCore;
 use bailiwick_cluster::routing::internal_request::Reply;
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_runtime::rare;
 use bailiwick_state_machine::state::State;
 
@@ -34,16 +35,21 @@ enum Overdue {
     Reservation,
 }
 
-/// What the leader of the group with this state has to settle, at this time of the group.
-pub fn settlements(state: &State, now_ms: i64) -> impl Iterator<Item = Settlement> {
+/// What the leader of the group with this state has to settle, at this time of the group. A coordinator
+/// that `has_restarted` is not waited for, however much patience it has asked for.
+pub fn settlements(
+    state: &State,
+    now_ms: i64,
+    has_restarted: impl Fn(TransactionId) -> bool + Copy,
+) -> impl Iterator<Item = Settlement> {
     let (own, transactions) = (state.authority.group(), &state.authority.transactions);
     let locks = transactions
         .prepared()
-        .filter(move |it| it.1.due_ms <= now_ms);
+        .filter(move |it| it.1.due_ms <= now_ms || has_restarted(it.0));
     let locks = locks.map(|(id, part)| (part.decider, Overdue::Locks(id)));
     let records = transactions
         .committed()
-        .filter(move |it| it.1.due_ms <= now_ms);
+        .filter(move |it| it.1.due_ms <= now_ms || has_restarted(it.0));
     let verdicts = records.flat_map(|(id, record)| {
         let (groups, shared) = (record.verdicts.keys(), Arc::new(record.clone()));
         groups.map(move |group| (*group, Overdue::Verdict(id, shared.clone())))
@@ -52,6 +58,15 @@ pub fn settlements(state: &State, now_ms: i64) -> impl Iterator<Item = Settlemen
         .has_lapsed(now_ms)
         .then_some((own, Overdue::Reservation));
     (locks.chain(verdicts).chain(lapsed)).map(move |(other, what)| Settlement { other, own, what })
+}
+
+/// Whether the node that has made an attempt is known to have started again since.
+pub(super) fn has_restarted(node: &NodeCore, id: TransactionId) -> bool {
+    let incarnation = node.host().and_then(|host| match NodeId(id.node) {
+        coordinator if coordinator == host.me().node => Some(host.incarnation()),
+        coordinator => Some(host.linked(coordinator)?.incarnation),
+    });
+    incarnation.is_some_and(|it| it > id.incarnation)
 }
 
 impl Settlement {
@@ -98,4 +113,26 @@ impl Settlement {
 
 fn order(name: &str, id: TransactionId) -> Order {
     Order::new(name, id.to_string().as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restarted_coordinator_is_not_waited_for() {
+        let (mut state, id) = (State::empty(), TransactionId::default());
+        let record = CommitRecord {
+            decider: GroupId(0),
+            since_ms: 0,
+            due_ms: 20_000,
+            verdicts: [(GroupId(7), Vec::new().into())].into(),
+        };
+        state.authority.transactions.commit(id, record);
+        let count = |now_ms, gone| settlements(&state, now_ms, |it| Some(it) == gone).count();
+        assert_eq!(
+            [count(1, None), count(1, Some(id)), count(20_000, None)],
+            [0, 1, 1]
+        );
+    }
 }

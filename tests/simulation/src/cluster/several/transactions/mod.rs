@@ -159,7 +159,7 @@ impl World {
             if replica.shared.standing().leads() {
                 let state = replica.shared.state();
                 let now_ms = replica.shared.time_ms(&state, node.clocks.clock(self.now));
-                for settlement in settlements(&state, now_ms) {
+                for settlement in settlements(&state, now_ms, |_| false) {
                     let with_same = due.entry((*group, settlement.other)).or_default();
                     with_same.push(settlement);
                 }
