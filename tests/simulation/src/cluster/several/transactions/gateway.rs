@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bailiwick_authority::transactions::{Key, Priority, TransactionId};
@@ -249,14 +249,20 @@ impl GroupAccess for Gateway {
 
     async fn sleep(&self, duration: Duration) {
         let until = self.node.now.get() + duration.as_nanos() as u64;
-        if !duration.is_zero() {
-            self.node.gathered.borrow_mut().wakes_at.push(until);
-        }
-        let is_over = || match self.node.now.get() >= until {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        };
-        poll_fn(|_| is_over()).await;
+        // The wait for a slow round moves to another task, which then has to be woken instead.
+        let mut sleeper = None::<Waker>;
+        poll_fn(|context| {
+            if self.node.now.get() >= until {
+                return Poll::Ready(());
+            }
+            let waker = context.waker();
+            if sleeper.as_ref().is_none_or(|it| it.data() != waker.data()) {
+                self.node.gathered.borrow_mut().wakes_at.push(until);
+                sleeper = Some(waker.clone());
+            }
+            Poll::Pending
+        })
+        .await;
     }
 
     /// The clients send their scripts in full.
