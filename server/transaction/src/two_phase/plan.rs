@@ -539,7 +539,8 @@ fn choose_decider(
             is_costly,
             preferred != Some(group),
             Reverse(central),
-            (distance == Distance::Here) == is_snapshot,
+            // Nodes that take turns choose the same one, so each release shares the entry of a prepare.
+            !groups.inherits_releases() && (distance == Distance::Here) == is_snapshot,
         )
     });
     best.map_or(ROOT_GROUP, |it| it.0)
