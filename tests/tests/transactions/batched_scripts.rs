@@ -172,7 +172,7 @@ fn each_script_of_a_pipeline_serves_a_waiter_and_none_takes_two_phases() {
         assert!(waiter.read().ends_with("|work|$1|0"));
     }
     // A stall of the machine cancels a round.
-    assert!(joint_commits(client) - before > SCRIPTS as u64 / 2);
+    assert!(joint_commits(client) - before > SCRIPTS as u64 * 3 / 4);
 }
 
 #[test]

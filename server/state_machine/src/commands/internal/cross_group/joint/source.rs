@@ -32,8 +32,6 @@ pub(super) struct ShardSource<'a> {
     floor: TimeFloor,
     /// True if all shards can log which item has made a call.
     pub(super) is_itemized: bool,
-    /// See [`JointStep::has_successor`](super::JointStep::has_successor).
-    pub(super) has_successor: Cell<bool>,
     has_undone_script: Cell<bool>,
     copies: RefCell<ShardCopies>,
 }
@@ -50,6 +48,17 @@ struct ShardCopies {
     /// The first shard that the running item has called, and whether it has called another one.
     first_called: Option<usize>,
     is_across: bool,
+    woken: WokenWaiters,
+}
+
+/// The waiters of the keys that an item has written.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum WokenWaiters {
+    #[default]
+    None,
+    /// All read streams, and change nothing.
+    Readers,
+    Takers,
 }
 
 struct CopiedKey {
@@ -93,6 +102,7 @@ impl<'a> ShardSource<'a> {
             max_claim_bytes: u64::MAX,
             first_called: None,
             is_across: false,
+            woken: WokenWaiters::None,
         };
         Self {
             shards,
@@ -101,7 +111,6 @@ impl<'a> ShardSource<'a> {
                 .iter()
                 .all(|it| it.level.has(Feature::ITEMIZED_CALLS)),
             counters,
-            has_successor: Cell::new(false),
             has_undone_script: Cell::new(false),
             copies: RefCell::new(copies),
         }
@@ -119,7 +128,7 @@ impl<'a> ShardSource<'a> {
     }
 
     /// Ends a command, script or `MULTI`.
-    pub(super) fn end_item(&self, serial: usize, id: TransactionId) {
+    pub(super) fn end_item(&self, serial: usize, id: TransactionId) -> WokenWaiters {
         let copies = &mut *self.copies.borrow_mut();
         let is_across = std::mem::take(&mut copies.is_across);
         copies.first_called = None;
@@ -132,6 +141,7 @@ impl<'a> ShardSource<'a> {
             let has_feeds = shard.view.authority.policies().has_feeds();
             log.end_item(serial, (is_across && has_feeds).then_some(id));
         }
+        std::mem::take(&mut copies.woken)
     }
 
     /// Ends a run that counts. The shards are to remember the last time that its scripts have read.
@@ -211,10 +221,13 @@ impl CallSource for ShardSource<'_> {
         let (command, request) = parse_call(&call).map_err(|_| Stop)?;
         let args = request.get(0);
         let keys = || command.keys.indexes(args).map(|at| args.arg(at));
-        let wakes_waiter = || command.is_write() && keys().any(|it| shard.waiters.is_awaited(it));
-        if call.database >= sandbox.keyspace.databases()
-            || self.has_successor.get() && wakes_waiter()
-        {
+        for key in keys().filter(|it| command.is_write() && shard.waiters.is_awaited(it)) {
+            copies.woken = copies.woken.max(match shard.waiters.has_only_readers(key) {
+                true => WokenWaiters::Readers,
+                false => WokenWaiters::Takers,
+            });
+        }
+        if call.database >= sandbox.keyspace.databases() {
             return Err(Stop);
         }
         let answer = sandbox.run(&call, (&command, args), shard.view.now_ms);
