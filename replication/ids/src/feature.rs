@@ -293,6 +293,8 @@ impl Feature {
     pub const ITEMIZED_CALLS: Self = Self(Level::V9);
     /// The parts and verdicts of a batch tell its items apart, so it may have the keys of feeds.
     pub const ITEMIZED_BATCHES: Self = Self(Level::V9);
+    /// A batch serves waiters between its items, and a participant promises them their replies.
+    pub const WAITERS_IN_BATCHES: Self = Self(Level::V9);
     /// The nodes of a region take turns at keys for which their transactions compete.
     pub const SHARED_TURNS: Self = Self(Level::V9);
 }

@@ -2,10 +2,10 @@
 //!
 //! *Invariant: hints only save attempts.* So hashes can stand for names, and a full table is emptied.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use bailiwick_authority::transactions::TransactionId;
+use bailiwick_authority::transactions::{Key, TransactionId};
 use bailiwick_frame::Args;
 use bailiwick_keyspace::hash_slot::tag_of;
 use bailiwick_replication::GroupId;
@@ -13,7 +13,7 @@ use bailiwick_state_machine::commands::{Command, Keys};
 use parking_lot::{Mutex, RwLock};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Maximum number of habits, and of large keys.
+/// Maximum number of habits, of large keys, and of awaited ones.
 const MAX_ENTRIES: usize = 50_000;
 const MAX_VERDICTS: usize = 64;
 const MAX_VERDICT_BYTES: usize = 64 << 10;
@@ -34,13 +34,14 @@ pub(crate) struct ScriptHabit {
     pub(crate) holds_left: u8,
 }
 
-/// The habits of scripts, the keys with large values, recent conflicts, and the verdicts that are under way.
+/// The habits of scripts, the keys with large values or waiters, recent conflicts, and the verdicts that are under way.
 #[derive(Default)]
 pub struct ScriptHints {
     /// Saves the hashes and the lock while there are no habits.
     has_habits: AtomicBool,
     habits: RwLock<HashMap<u64, ScriptHabit>>,
     large: RwLock<HashSet<u64>>,
+    awaited: RwLock<HashSet<u64>>,
     verdicts: Mutex<VecDeque<(GroupId, TransactionId, Vec<u8>)>>,
     wary_attempts: AtomicU32,
 }
@@ -117,6 +118,23 @@ impl ScriptHints {
 
     pub(crate) fn note_small(&self, key: &[u8]) {
         self.large.write().remove(&xxh3_64(key));
+    }
+
+    /// Returns a test of whether waiters have used a key; `None` if that is true of no key.
+    pub(crate) fn awaited(&self) -> Option<impl Fn(&[u8]) -> bool> {
+        let awaited = self.awaited.read();
+        (!awaited.is_empty()).then_some(move |key: &[u8]| awaited.contains(&xxh3_64(key)))
+    }
+
+    /// Returns whether one of the keys is new.
+    pub(crate) fn note_awaited(&self, keys: &BTreeSet<Key>) -> bool {
+        let mut awaited = self.awaited.write();
+        if awaited.len() >= MAX_ENTRIES {
+            awaited.clear();
+        }
+        let known = awaited.len();
+        awaited.extend(keys.iter().map(|key| xxh3_64(key)));
+        awaited.len() > known
     }
 
     /// The commits that participants may not have applied yet.

@@ -18,8 +18,6 @@ pub enum Optimization {
     Batches,
     JointShares,
     JointSteps,
-    /// Short pipelines with scripts are rarely batched while batches return them.
-    ShortScriptsApart,
     /// A lane waits for the clients that it has just answered, and so do the releases of their batch.
     Linger,
     /// `_FORGET` waits for another write to its group.
@@ -38,13 +36,12 @@ pub enum Optimization {
 
 impl Optimization {
     /// All of them, with their names.
-    pub const ALL: [(Self, &str); 13] = [
+    pub const ALL: [(Self, &str); 12] = [
         (Self::Snapshots, "snapshots"),
         (Self::LocalReads, "local-reads"),
         (Self::Batches, "batches"),
         (Self::JointShares, "joint-shares"),
         (Self::JointSteps, "joint-steps"),
-        (Self::ShortScriptsApart, "short-scripts-apart"),
         (Self::Linger, "linger"),
         (Self::LateForget, "late-forget"),
         (Self::ScriptHabits, "script-habits"),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::thread;
 
 use bailiwick_harness::lines::Lines;
-use bailiwick_harness::server::{Server, wait_until};
+use bailiwick_harness::server::Server;
 
 use super::joint_scripts::{load, start, unsynced_shards};
 use super::shards::joint_commits;
@@ -140,39 +140,6 @@ fn a_client_that_caches_hears_of_the_keys_that_its_scripts_have_read() {
             );
         }
     });
-}
-
-/// Sends a blocking request on each of so many new connections, one after the other.
-fn block(server: &Server, count: usize, request: &str) -> Vec<Lines> {
-    let admin = &mut server.lines();
-    let waiters = (1..=count).map(|blocked| {
-        let mut waiter = server.lines();
-        waiter.send(request);
-        let is_blocked = || admin.info("clients", "blocked_clients") == blocked.to_string();
-        wait_until("it waits", is_blocked).unwrap();
-        waiter
-    });
-    waiters.collect()
-}
-
-#[test]
-fn each_script_of_a_pipeline_serves_a_waiter_and_none_takes_two_phases() {
-    let (server, [a, b]) = start(&unsynced_shards());
-    let (client, marker) = (&mut server.lines(), format!("{b}marker"));
-    let add = "r('incr', KEYS[1]) r('zadd', KEYS[2], 0, 'work')";
-    let add = load(client, add, [&a, &marker]);
-    // One is left, so the key is awaited until the end.
-    let waiters = block(&server, SCRIPTS + 1, &format!("BZPOPMIN {marker} 0"));
-    let before = joint_commits(client);
-    assert_eq!(
-        run(client, (0..SCRIPTS).map(|_| add.clone())),
-        ["$-1"; SCRIPTS]
-    );
-    for mut waiter in waiters.into_iter().take(SCRIPTS) {
-        assert!(waiter.read().ends_with("|work|$1|0"));
-    }
-    // A stall of the machine cancels a round.
-    assert!(joint_commits(client) - before > SCRIPTS as u64 * 3 / 4);
 }
 
 #[test]

@@ -162,25 +162,3 @@ fn a_key_in_doubt_fails_only_its_own_request() {
     expect_replies(client, &[":2"; 2]);
     assert_eq!(figure(client, "transaction_batch_returns"), 1);
 }
-
-#[test]
-fn short_pipelines_stop_joining_batches_that_a_waiter_returns() {
-    let world = three_regions();
-    let (client, waiter) = (&mut world.cluster.lines(1), &mut world.cluster.lines(1));
-    client.await_reply("DEL us:n", ":0");
-    waiter.send("BZPOPMIN eu:marker 0");
-    wait_until("the waiter", || {
-        client.info("clients", "blocked_clients") == "1"
-    })
-    .unwrap();
-    let script = "EVAL \"return redis.call('INCR', KEYS[1])\" 2 us:n eu:marker";
-    for round in 0..100 {
-        client.send(&[script; 2].join("\n"));
-        assert_eq!(
-            [client.read(), client.read()],
-            [1, 2].map(|it| format!(":{}", 2 * round + it))
-        );
-    }
-    let returns = figure(client, "transaction_batch_returns");
-    assert!(returns <= 10, "{returns}");
-}

@@ -24,6 +24,7 @@ mod order;
 mod power_cuts;
 mod shards;
 mod staging;
+mod waiters;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};

@@ -146,6 +146,8 @@ pub struct CallingItem {
     pub calls: usize,
     /// Its name in feeds, if it may have used other groups too.
     pub across: Option<TransactionId>,
+    /// In `_CALLS`: the encoded id of a waiter, if its only call is the request of that waiter.
+    pub waiter: Option<Vec<u8>>,
 }
 
 /// The items of a batch to which the steps and the calls of a part belong, each in order.
@@ -217,7 +219,7 @@ call_field! { KeyCall: database, is_resp3, is_scripted, seed, words }
 call_field! { CallReply: reply, work, has_changed, has_removed }
 call_field! { CallList: keys, calls, replies }
 call_field! { CallsHead: told_us, calls; items }
-call_field! { CallingItem: serial, calls, across }
+call_field! { CallingItem: serial, calls, across, waiter }
 call_field! { PartItems: of_steps, of_calls, homes }
 call_field! { VerdictRoom: max_bytes, promised }
 call_field! { TimePin: steady_ms, told_us, last_write }
@@ -288,6 +290,7 @@ impl CallingItem {
             serial: calls[0],
             calls: calls.len(),
             across: names[calls[0]],
+            waiter: None,
         };
         serials.chunk_by(usize::eq).map(item).collect()
     }

@@ -63,7 +63,7 @@ pub struct TransactionPart<'a> {
     pub calls: Option<PartCalls>,
     /// From level 9: set for a decider that borrows, and for a participant that is to promise room.
     pub room: Option<VerdictRoom>,
-    /// From level 9: set for a batch that may change the keys of feeds.
+    /// From level 9: set for a batch that may change the keys of feeds, or calls awaited keys.
     pub items: Option<PartItems>,
 }
 
@@ -81,7 +81,7 @@ impl BatchMarks<'_> {
     pub const IN_PLACE: u8 = 2;
     /// The key is needed in the scratch keyspace.
     pub const COPIED: u8 = 1;
-    /// One item may write the key, and a later one of the same connection use it.
+    /// One item may write the key, and a later one of the same connection use it. Only level 8 needs this.
     pub const REUSED: u8 = 2;
     /// Each connection that may use the key has only one item.
     pub const UNPIPELINED: u8 = 4;
@@ -133,6 +133,8 @@ pub enum PartReport<'a> {
     Excluded(Vec<&'a [u8]>),
     /// The values of these lent keys exceed [`PartCalls::value_bytes`].
     Large(Vec<&'a [u8]>),
+    /// From level 9: waiters use these keys, and can be served between the items only if all are called.
+    Awaited(Vec<&'a [u8]>),
     /// The steps have not made the predicted calls.
     Mismatch { lacks_memory: bool },
     /// A script lists the keys of all groups.
@@ -342,6 +344,10 @@ impl<'a> PartReport<'a> {
                 out.push(16);
                 put_all(out, keys);
             }
+            Self::Awaited(keys) => {
+                out.push(22);
+                put_all(out, keys);
+            }
             Self::Mismatch { lacks_memory } => out.extend([17, u8::from(*lacks_memory)]),
             Self::NeedsAllKeys => out.push(18),
             Self::NeedsRoom(sizes) => {
@@ -393,6 +399,7 @@ impl<'a> PartReport<'a> {
             [17] => bool::read(reader).map(|lacks_memory| Self::Mismatch { lacks_memory }),
             [18] => Ok(Self::NeedsAllKeys),
             [21] => CallField::read(reader).map(Self::NeedsRoom),
+            [22] => take_list(reader, Reader::string).map(Self::Awaited),
             [19] => Ok(Self::Undone {
                 step: reader.length()?,
                 error: reader.string()?,

@@ -72,7 +72,7 @@ impl AbandonedWaiter {
     /// Delay before it is given up again, if at all, once all groups that were asked have answered.
     /// No message is in flight for longer than twice `request_timeout`.
     pub fn rest(&mut self, reply: &[u8], request_timeout: Duration) -> Option<Duration> {
-        if is_unanswered(reply) {
+        if is_unanswered(reply) || Unblocked::of_reply(reply) == Unblocked::Promised {
             return Some(GIVE_UP_AGAIN);
         }
         let is_gone = Unblocked::of_reply(reply) == Unblocked::Gone;

@@ -16,7 +16,8 @@
 //! **The log decides.** To end the wait, `_UNBLOCK` is sent. Either it finds the request still
 //! waiting, and then nothing was done for it, or the request was served before; then the client
 //! gets that reply although its time was over. A member has that reply only from its own copy of
-//! the log, so if another member has answered `_UNBLOCK`, it waits for that copy.
+//! the log, so if another member has answered `_UNBLOCK`, it waits for that copy. If a prepared
+//! transaction has served the request, it waits for the verdict.
 //!
 //! Invariant: a blocked request is settled only if it is certain that no group has its waiter. A
 //! request that ends unsettled leaves an [`AbandonedWaiter`], which has to be given up until it is
@@ -142,6 +143,8 @@ enum WaitOperation {
     },
     /// Nothing, until this node applies the entry that has removed the waiter.
     CatchingUp { otherwise: FallbackReply },
+    /// Nothing, until the verdict of a transaction that has served it.
+    Promised { otherwise: FallbackReply },
 }
 
 /// The outcome of `_BLOCK` or `_LOOK`.
@@ -307,7 +310,9 @@ impl BlockedRequest {
             WaitOperation::Reading => return WaitStep::Reply(reply.to_vec()),
             WaitOperation::StandingBy | WaitOperation::Asking => self.group = group,
             WaitOperation::Looking => {}
-            WaitOperation::CatchingUp { .. } => return WaitStep::AwaitLog,
+            WaitOperation::CatchingUp { .. } | WaitOperation::Promised { .. } => {
+                return WaitStep::AwaitLog;
+            }
             WaitOperation::Leaving {
                 otherwise,
                 asked_owner,
@@ -342,8 +347,15 @@ impl BlockedRequest {
 
     /// Handles an event that the request was waiting for.
     pub fn happened(&mut self, event: WaitEvent, context: &impl BlockingContext) -> WaitStep {
-        if let WaitOperation::CatchingUp { otherwise } = self.doing {
+        if let WaitOperation::CatchingUp { otherwise } | WaitOperation::Promised { otherwise } =
+            self.doing
+        {
+            self.is_settled |= matches!(
+                event,
+                WaitEvent::Woken(WakeReason::Done(_) | WakeReason::Again)
+            );
             return match event {
+                WaitEvent::Woken(WakeReason::Look) if !self.is_settled => self.leave(otherwise),
                 WaitEvent::Woken(WakeReason::Done(reply)) => WaitStep::Reply(reply.to_vec()),
                 WaitEvent::Woken(WakeReason::Again) => self.not_served(otherwise),
                 WaitEvent::Woken(WakeReason::Lost) | WaitEvent::TimeOut => self.uncertain(),
@@ -494,8 +506,15 @@ impl BlockedRequest {
                 _ => nobody_knows,
             };
         }
-        self.is_settled = true;
         let unblocked = Unblocked::of_reply(reply);
+        if unblocked == Unblocked::Promised {
+            if !self.is_kept && context.takes_part(self.group) {
+                self.wakeup.waits_in(Some(self.group));
+            }
+            (self.doing, self.is_settled) = (WaitOperation::Promised { otherwise }, false);
+            return WaitStep::AwaitLog;
+        }
+        self.is_settled = true;
         let is_behind = unblocked == Unblocked::Gone && self.is_behind(self.group, context);
         match (unblocked, self.wakeup.take()) {
             _ if injected_bug::is_on(InjectedBug::ServedAtTimeOut) => self.not_served(otherwise),
@@ -511,7 +530,7 @@ impl BlockedRequest {
                 WaitStep::AwaitLog
             }
             (Unblocked::Gone, _) if self.is_doubtful => nobody_knows,
-            (Unblocked::Gone, _) => self.not_served(otherwise),
+            (Unblocked::Gone | Unblocked::Promised, _) => self.not_served(otherwise),
         }
     }
 

@@ -46,8 +46,7 @@ impl Gatherer<'_> {
         if let Some(forecast) = self.reply_room.forecast(self.caller, request) {
             request.items.truncate(forecast.items.max(gathered));
         }
-        let fit = self.trim_to_fit(request, least_items);
-        let Some(fit) = fit.filter(|it| self.routing.resumption.is_batch_worthwhile(it)) else {
+        let Some(fit) = self.trim_to_fit(request, least_items) else {
             request.items.truncate(gathered);
             return None;
         };

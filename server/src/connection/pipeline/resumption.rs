@@ -7,16 +7,12 @@ use std::cell::Cell;
 
 use bailiwick_authority::authority::NotServed;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
-use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, Optimization, Payoff};
-
-use crate::node::uses;
+use bailiwick_transaction::MAX_BATCH_STEPS;
 
 /// Number of proposals whose reads are logged after one has met a lock.
 const WARY_PROPOSALS: u16 = 256;
 /// From the second time on that items are handed back, the next proposal is this many times shorter.
 const NARROWING: usize = 4;
-/// A pipeline of up to so many items gains too little from a batch to risk frequent returns.
-const SHORT_PIPELINE_ITEMS: usize = 8;
 
 /// What a connection has learned from requests that were not served.
 pub(crate) struct Resumption {
@@ -35,8 +31,6 @@ pub(crate) struct Resumption {
     pub(crate) has_single_return: Cell<bool>,
     /// Number of requests that are looked at for the next such batch.
     pub(crate) look_ahead: usize,
-    /// Keeps short pipelines with scripts out of batches, which return them if any key is awaited.
-    short_script_payoff: Payoff,
 }
 
 impl Default for Resumption {
@@ -50,7 +44,6 @@ impl Default for Resumption {
             unbatched_stretch: 1,
             has_single_return: Cell::new(false),
             look_ahead: MAX_BATCH_STEPS,
-            short_script_payoff: Payoff::default(),
         }
     }
 }
@@ -83,18 +76,8 @@ impl Resumption {
         first >= self.unbatched_until && self.stalled.is_empty()
     }
 
-    /// Whether a pipeline that fits such a batch should join it.
-    pub(crate) fn is_batch_worthwhile(&mut self, fit: &BatchFit) -> bool {
-        fit.scripts == 0
-            || !uses(Optimization::ShortScriptsApart)
-            || !(2..=SHORT_PIPELINE_ITEMS).contains(&fit.items)
-            || self.short_script_payoff.is_worth_trying()
-    }
-
     /// Learns from a proposal that has been in such a batch.
     pub(crate) fn note_batch(&mut self, proposal: &Proposal) {
-        self.short_script_payoff
-            .note(!proposal.request.items.is_empty());
         if let Some(returned) = proposal.outcome.handed_back {
             self.unbatched_until = returned + self.unbatched_stretch;
             self.unbatched_stretch *= NARROWING;

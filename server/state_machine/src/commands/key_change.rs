@@ -187,6 +187,11 @@ impl KeyChanges {
         self.is_on() && (self.wants_all.get() || self.has_rules(|it| it.concerns_feed(key)))
     }
 
+    /// The author of the following changes.
+    pub(super) fn author(&self) -> Author {
+        self.author.get()
+    }
+
     /// Sets the author of the following changes and returns the previous one.
     pub fn set_author(&self, author: Author) -> Author {
         self.author.replace(author)
@@ -259,9 +264,10 @@ impl KeyChanges {
         (result, self.list.replace(before))
     }
 
-    /// Adds a record that was made [apart](KeyChanges::apart).
+    /// Adds a record that was made [apart](KeyChanges::apart). Unless it has an author, it gets the present one.
     pub(super) fn repeat(&self, change: KeyChange) {
-        let author = self.author.get();
+        let author = Some(change.author).filter(|it| *it != Author::default());
+        let author = author.unwrap_or(self.author.get());
         if self.admits(&change.key, change.what) {
             self.list.borrow_mut().push(KeyChange { author, ..change });
         }

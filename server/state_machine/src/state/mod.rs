@@ -235,6 +235,12 @@ impl State {
         self.keyspace.check_invariants();
         self.origins.check_invariants();
         self.waiters.check_invariants();
+        let transactions = &self.authority.transactions;
+        assert!(
+            self.waiters
+                .promisers()
+                .all(|id| transactions.is_prepared(id))
+        );
         let domains = self.authority.domains();
         let expected =
             domains.filter_map(|(prefix, _)| Some((prefix, self.authority.visibility(prefix)?)));

@@ -26,7 +26,7 @@ use crate::commands::{
     Command, CommandError, CommandRef, Counters, Outcome, ReadContext, ScriptInput, check_writable,
     lookup_logged, run_waiting, would_wait,
 };
-use crate::waiters::{AwaitedType, Awaits, QueuePosition, Waiter, WaiterId};
+use crate::waiters::{Awaits, Waiter, WaiterId, WakeOrder};
 
 /// Bytes of replies after which a step serves no more waiters.
 const STEP_BYTES: usize = if cfg!(test) { 1 << 16 } else { 16 << 20 };
@@ -76,32 +76,11 @@ impl Applier<'_> {
             true => STEP_BYTES,
             false => usize::MAX,
         };
-        while self.state.keyspace.awaited.has_touched() {
-            for (database, key) in self.state.keyspace.awaited.take_touched() {
-                self.serve_key(database, &key, &mut left_bytes);
-            }
-        }
-    }
-
-    /// Serves the clients that are blocked on a key (in BLPOP, for example), in order of arrival.
-    fn serve_key(&mut self, database: usize, key: &[u8], left_bytes: &mut usize) {
-        let mut after: Option<QueuePosition> = None;
-        loop {
-            // An earlier waiter may have taken everything.
-            let now_ms = self.head.time_ms;
-            let entry = self.state.keyspace.get(database, key, now_ms);
-            let kind = entry.and_then(AwaitedType::of);
-            if kind.is_none() && !self.state.waiters.any_or_absent() {
-                return;
-            }
-            let Some((place, id)) = self.state.waiters.next(database, key, after) else {
-                return;
-            };
-            after = Some(place);
-            let waiter = self.state.waiters.share(id);
-            if let Some(waiter) = waiter.filter(|waiter| waiter.cares_for(kind)) {
-                self.have_a_look(id, &waiter, left_bytes);
-            }
+        let (mut order, now_ms) = (WakeOrder::default(), self.head.time_ms);
+        while let Some((id, waiter)) =
+            order.next(&mut self.state.keyspace, &self.state.waiters, now_ms)
+        {
+            self.have_a_look(id, &waiter, &mut left_bytes);
         }
     }
 

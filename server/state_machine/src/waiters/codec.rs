@@ -3,16 +3,19 @@
 //! ```text
 //! waiters = next ordinal | count | waiter* | count | served*
 //! waiter  = id | database | protocol u8 | arrival i64 | ordinal | kind u8
-//!         | 1 or-absent, 2 kept u8 | count | key* | count | argument*
+//!         | 1 or-absent, 2 kept, 4 promised u8 | count | key* | count | argument* | promise?
+//! promise = transaction | is-leaving u8 | reply
 //! served  = id | reply
 //! id      = node | incarnation | number
 //! ```
 
+use bailiwick_authority::transactions::TransactionId;
 use bailiwick_frame::Protocol;
 use bailiwick_keyspace::Awaited;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bytes::Bytes;
 
+use super::promises::Promise;
 use super::waiter::WaiterRequest;
 use super::{AwaitedType, QueuePosition, Waiter, WaiterId, Waiters};
 
@@ -23,7 +26,7 @@ impl Waiters {
         put_varint(out, self.waiting.len() as u64);
         for (id, waiter) in &self.waiting {
             id.put(out);
-            waiter.put(out);
+            waiter.put(self.promises.get(id), out);
         }
         put_varint(out, self.served.len() as u64);
         for (id, reply) in &self.served {
@@ -42,12 +45,13 @@ impl Waiters {
         let mut nobody = Awaited::default();
         for _ in 0..reader.length()? {
             let malformed = DecodeError::Malformed(reader.at());
-            let (id, waiter) = (WaiterId::take(reader)?, Waiter::take(reader)?);
+            let (id, (waiter, promise)) = (WaiterId::take(reader)?, Waiter::take(reader)?);
             let is_known = waiters.waiting.contains_key(&id);
             if is_known || waiter.place.ordinal >= waiters.next_ordinal {
                 return Err(malformed);
             }
             waiters.insert(id, waiter, &mut nobody);
+            waiters.promises.extend(promise.map(|it| (id, it)));
         }
         for _ in 0..reader.length()? {
             let malformed = DecodeError::Malformed(reader.at());
@@ -66,13 +70,13 @@ impl Waiters {
 }
 
 impl WaiterId {
-    fn put(self, out: &mut Vec<u8>) {
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
         put_varint(out, u64::from(self.node));
         put_varint(out, self.incarnation);
         put_varint(out, self.number);
     }
 
-    fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(crate) fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let malformed = DecodeError::Malformed(reader.at());
         Ok(Self {
             node: u32::try_from(reader.varint()?).map_err(|_| malformed)?,
@@ -84,9 +88,11 @@ impl WaiterId {
 
 const OR_ABSENT: u8 = 1;
 const KEPT: u8 = 2;
+/// From level 9.
+const PROMISED: u8 = 4;
 
 impl Waiter {
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put(&self, promise: Option<&Promise>, out: &mut Vec<u8>) {
         put_varint(out, self.database as u64);
         out.push(match self.protocol {
             Protocol::Resp2 => 2,
@@ -96,14 +102,21 @@ impl Waiter {
         put_varint(out, self.place.ordinal);
         out.push(self.kind as u8);
         let or_absent = OR_ABSENT * u8::from(self.or_absent);
-        out.push(or_absent | (KEPT * u8::from(self.kept)));
+        out.push(
+            or_absent | (KEPT * u8::from(self.kept)) | (PROMISED * u8::from(promise.is_some())),
+        );
         put_varint(out, self.keys.len() as u64);
         self.keys.iter().for_each(|key| put_bytes(out, key));
         put_varint(out, self.request.ranges.len() as u64);
         self.request().iter().for_each(|arg| put_bytes(out, arg));
+        if let Some(promise) = promise {
+            promise.transaction.put(out);
+            out.push(promise.is_leaving.into());
+            put_bytes(out, &promise.reply);
+        }
     }
 
-    fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn take(reader: &mut Reader<'_>) -> Result<(Self, Option<Promise>), DecodeError> {
         let malformed = DecodeError::Malformed(reader.at());
         let database = reader.length()?;
         let protocol = match reader.array()? {
@@ -126,10 +139,18 @@ impl Waiter {
         for _ in 0..reader.length()? {
             args.push(reader.string()?);
         }
-        if args.is_empty() || flags > OR_ABSENT | KEPT {
+        if args.is_empty() || flags > OR_ABSENT | KEPT | PROMISED {
             return Err(malformed);
         }
-        Ok(Self {
+        let promise = match flags & PROMISED {
+            0 => None,
+            _ => Some(Promise {
+                transaction: TransactionId::take(reader)?,
+                is_leaving: reader.array()? == [1],
+                reply: Bytes::copy_from_slice(reader.string()?),
+            }),
+        };
+        let waiter = Self {
             database,
             protocol,
             place: QueuePosition {
@@ -141,6 +162,7 @@ impl Waiter {
             kept: flags & KEPT != 0,
             keys,
             request: WaiterRequest::of(args.into_iter()),
-        })
+        };
+        Ok((waiter, promise))
     }
 }

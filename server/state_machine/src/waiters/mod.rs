@@ -22,7 +22,9 @@
 //! command in the log.
 
 mod codec;
+mod promises;
 mod waiter;
+mod wake_order;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -33,8 +35,10 @@ use bytes::Bytes;
 
 use bailiwick_keyspace::Awaited;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use promises::Promise;
 use waiter::WaiterRequest;
 pub use waiter::{AwaitedType, Awaits, QueuePosition, Waiter, WaiterId, Woken};
+pub(crate) use wake_order::WakeOrder;
 
 /// A database, and a key in it.
 type DatabaseKey = (usize, Box<[u8]>);
@@ -57,6 +61,8 @@ pub struct Waiters {
     destinations: BTreeMap<Box<[u8]>, BTreeMap<DatabaseKey, usize>>,
     /// Replies that can be fetched.
     served: BTreeMap<WaiterId, Bytes>,
+    /// For members of `waiting`.
+    promises: BTreeMap<WaiterId, Promise>,
     next_ordinal: u64,
     /// Number of waiters in `waiting` that also check absent keys.
     or_absent: usize,
@@ -100,11 +106,13 @@ impl Waiters {
 
     /// Returns the waiters of a key, in order.
     pub(crate) fn of_key(&self, database: usize, key: &[u8]) -> impl Iterator<Item = &Waiter> {
+        self.ids_of_key(database, key).filter_map(|id| self.get(id))
+    }
+
+    /// Returns the ids of these waiters.
+    pub(crate) fn ids_of_key(&self, database: usize, key: &[u8]) -> impl Iterator<Item = WaiterId> {
         let queue = self.queues.get(&database).and_then(|it| it.get(key));
-        queue
-            .into_iter()
-            .flatten()
-            .filter_map(|(_, id)| self.get(*id))
+        queue.into_iter().flat_map(|it| it.values().copied())
     }
 
     /// Whether a key has a waiter, in any database.
@@ -115,7 +123,7 @@ impl Waiters {
     /// Whether all waiters of a key read a stream without a consumer group, and so change nothing.
     pub(crate) fn has_only_readers(&self, key: &[u8]) -> bool {
         let mut waiters = self.queues.keys().flat_map(|it| self.of_key(*it, key));
-        waiters.all(|it| it.kind == AwaitedType::Stream && !it.or_absent)
+        waiters.all(Waiter::only_reads)
     }
 
     /// Whether a waiter of this key moves its element on, or also waits for a key that is meant.
@@ -251,7 +259,11 @@ impl Waiters {
     }
 
     /// Returns the waiters of one incarnation of a node.
-    pub fn of_incarnation(&self, node: u32, incarnation: u64) -> impl Iterator<Item = &Waiter> {
+    pub fn of_incarnation(
+        &self,
+        node: u32,
+        incarnation: u64,
+    ) -> impl Iterator<Item = (WaiterId, &Waiter)> {
         let id = |number| WaiterId {
             node,
             incarnation,
@@ -259,7 +271,7 @@ impl Waiters {
         };
         self.waiting
             .range(id(0)..=id(u64::MAX))
-            .map(|(_, it)| &**it)
+            .map(|(id, it)| (*id, &**it))
     }
 
     /// Returns the ids of waiters with a reply to fetch.
@@ -267,13 +279,14 @@ impl Waiters {
         self.served.keys().copied()
     }
 
-    /// Returns the nodes and incarnations that have waiters or replies here, each once.
+    /// Returns the nodes and incarnations that have waiters or replies here, each once. Waiters that are
+    /// [leaving](Self::is_leaving) do not count.
     #[must_use]
     pub fn incarnations(&self) -> Vec<(u32, u64)> {
         let (mut incarnations, mut from) = (Vec::new(), None);
         loop {
-            let waiting = behind(&self.waiting, from);
-            let served = behind(&self.served, from);
+            let waiting = behind(&self.waiting, from).find(|id| !self.is_leaving(*id));
+            let served = behind(&self.served, from).next();
             let Some(id) = waiting.into_iter().chain(served).min() else {
                 return incarnations;
             };
@@ -310,7 +323,7 @@ impl Waiters {
         }
     }
 
-    /// Ends a waiter at the request of its own node; false if it was not waiting.
+    /// Ends a waiter at the request of its own node; false if it was not waiting, or has to stay.
     pub fn give_up(&mut self, id: WaiterId, awaited: &mut Awaited) -> bool {
         self.remove(id, awaited).is_some()
     }
@@ -393,6 +406,7 @@ impl Waiters {
             places += waiter.keys.len();
         }
         assert_eq!(self.places(), places);
+        assert!(self.promises.keys().all(|id| self.waiting.contains_key(id)));
         for queues in self.queues.values() {
             assert!(!queues.is_empty() && queues.values().all(|queue| !queue.is_empty()));
         }
@@ -434,6 +448,9 @@ impl Waiters {
     }
 
     fn remove(&mut self, id: WaiterId, awaited: &mut Awaited) -> Option<Arc<Waiter>> {
+        if self.postpone_end(id) {
+            return None;
+        }
         let waiter = self.waiting.remove(&id)?;
         self.or_absent -= usize::from(waiter.or_absent);
         if let Some((source, destination)) = waiter.moves()
@@ -470,11 +487,13 @@ impl Waiters {
     }
 }
 
-/// Returns the first id after another one.
-fn behind<T>(map: &BTreeMap<WaiterId, T>, from: Option<WaiterId>) -> Option<WaiterId> {
+/// Returns the ids after another one.
+fn behind<T>(
+    map: &BTreeMap<WaiterId, T>,
+    from: Option<WaiterId>,
+) -> impl Iterator<Item = WaiterId> {
     let from = from.map_or(Bound::Unbounded, Bound::Excluded);
-    let next = map.range((from, Bound::Unbounded)).next();
-    next.map(|(id, _)| *id)
+    map.range((from, Bound::Unbounded)).map(|(id, _)| *id)
 }
 
 #[cfg(test)]

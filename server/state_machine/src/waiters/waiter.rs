@@ -138,8 +138,24 @@ impl Waiter {
         Args::new(&self.request.bytes, &self.request.ranges)
     }
 
+    /// The keys that its request may use.
+    pub(crate) fn used_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let destination = self.moves().map(|it| it.1);
+        self.keys.iter().map(|key| &**key).chain(destination)
+    }
+
+    /// Whether it reads streams without a consumer group, and so changes nothing.
+    pub(super) fn only_reads(&self) -> bool {
+        self.kind == AwaitedType::Stream && !self.or_absent
+    }
+
+    /// Whether it only tells a node that there is something, and so may as well do that later.
+    pub(crate) fn is_lookout(&self) -> bool {
+        self.request().arg(0).starts_with(b"_")
+    }
+
     /// The source and the destination, if the request moves an element.
-    pub(super) fn moves(&self) -> Option<(&[u8], &[u8])> {
+    pub(crate) fn moves(&self) -> Option<(&[u8], &[u8])> {
         let request = self.request();
         let name = request.get(0)?;
         let moves =

@@ -52,7 +52,7 @@ pub(crate) fn may_scatter(hints: &ScriptHints, proposal: &ProposalRequest) -> bo
 }
 
 /// Gives the proposals the replies of their steps, if all shards have applied the calls of these.
-/// `parts` are the answers of the shards. Items whose steps have not run stay unanswered.
+/// `parts` are the answers of the shards.
 pub(crate) fn answer<'p>(
     proposals: impl Iterator<Item = &'p mut Proposal>,
     result: &JointResult,
@@ -60,7 +60,7 @@ pub(crate) fn answer<'p>(
 ) {
     let is_applied = are_applied(result, parts);
     let groups = BTreeSet::from_iter(parts.iter().map(|it| it.request.group()));
-    let mut replies = result.replies().enumerate().peekable();
+    let mut replies = result.replies().enumerate();
     let (mut denied, mut shown) = (
         result.denied.iter().peekable(),
         result.shown.iter().peekable(),
@@ -72,13 +72,8 @@ pub(crate) fn answer<'p>(
             continue;
         }
         let (request, outcome) = (TransactionRequest::of(&whole.request), &mut whole.outcome);
-        outcome.answered = 0;
+        outcome.answered = request.items.len();
         for (item, span) in request.items.iter().enumerate() {
-            if replies.peek().is_some_and(|it| it.1.is_empty()) {
-                replies.nth(span.steps.len() - 1);
-                continue;
-            }
-            outcome.answered += 1;
             let mut last = 0;
             write_item(&request, span, outcome, |step, out| {
                 let (index, reply) = replies.next().expect("each step has a reply");

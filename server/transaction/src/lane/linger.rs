@@ -6,9 +6,9 @@ use std::mem;
 use std::time::Duration;
 
 use super::NodeAccess;
+use super::payoff::Payoff;
 use super::queue::LaneKey;
 use crate::optimization::Optimization;
-use crate::payoff::Payoff;
 use crate::waits::unless;
 
 /// A wait lasts at most this long, and half as long as the batch before it.

@@ -11,6 +11,7 @@ mod commit;
 mod driver;
 mod key_turns;
 mod linger;
+mod payoff;
 mod queue;
 mod round;
 mod submission;

@@ -78,6 +78,8 @@ pub(super) enum Setback {
     UnknownDelay(GroupId, i64),
     /// A batch may not use these keys.
     Excluded(BTreeSet<Box<[u8]>>),
+    /// A pipeline can use these keys only as calls, because waiters use them too.
+    Awaited(BTreeSet<Box<[u8]>>),
     /// A lone transaction calls a function while the libraries change.
     FunctionsHeld,
     /// A lone transaction needs this group, which seems lost and has not answered it yet. The key
@@ -295,6 +297,9 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
             PartReport::Excluded(_) if !self.request.is_batch => Setback::FunctionsHeld,
             PartReport::Excluded(keys) => {
                 Setback::Excluded(keys.into_iter().map(Box::from).collect())
+            }
+            PartReport::Awaited(keys) => {
+                Setback::Awaited(keys.into_iter().map(Box::from).collect())
             }
             PartReport::TooLarge => Setback::TooLarge(from.group),
             PartReport::NeedsRoom(sizes) => {

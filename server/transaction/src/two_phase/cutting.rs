@@ -93,7 +93,11 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
                     }
                     self.cut_keys(|it| *it == *key);
                 }
-                Setback::Excluded(keys) => self.cut_keys(|it| keys.contains(it)),
+                // The next attempt calls them.
+                Setback::Awaited(keys) if self.groups.hints().note_awaited(&keys) => continue,
+                Setback::Excluded(keys) | Setback::Awaited(keys) => {
+                    self.cut_keys(|it| keys.contains(it))
+                }
                 Setback::Silent(group) => {
                     self.cuts.silent.push(group);
                     self.cut_group(group, outline);

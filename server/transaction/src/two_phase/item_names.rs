@@ -23,7 +23,7 @@ pub(super) struct ItemNames {
 }
 
 impl ItemNames {
-    /// `None` unless the request is a batch, and there are feeds.
+    /// `None` unless the request is a batch, and there are feeds or awaited keys.
     pub(super) fn of(
         groups: &impl GroupAccess,
         request: &TransactionRequest<'_>,
@@ -32,7 +32,8 @@ impl ItemNames {
     ) -> Option<Self> {
         let is_itemized = request.is_batch
             && groups.level().has(Feature::ITEMIZED_BATCHES)
-            && groups.policies().is_some_and(|it| it.has_feeds());
+            && (groups.policies().is_some_and(|it| it.has_feeds())
+                || table.keys.iter().any(|it| it.is_awaited));
         let mut names = is_itemized.then(Self::default)?;
         let found = Vec::from_iter(
             predictor

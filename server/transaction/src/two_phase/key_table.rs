@@ -17,6 +17,8 @@ pub(super) struct PlannedKey<'a> {
     /// True if it is central, and its value was large when this node last saw it.
     pub(super) is_large: bool,
     pub(super) is_central: bool,
+    /// True if it has to be called or be in the decider, so that its waiters are served between the items.
+    pub(super) is_awaited: bool,
     /// The number of items that name it.
     pub(super) users: u32,
     last_item: Option<usize>,

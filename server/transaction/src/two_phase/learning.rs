@@ -84,7 +84,9 @@ impl<G: GroupAccess> Coordinator<'_, G> {
             Setback::Failed(_, error) => Some(Ending::Failed(error.clone())),
             Setback::Uncertain(error) => Some(Ending::Uncertain(error.clone())),
             // Only batches get these, and cut items instead.
-            Setback::Excluded(_) | Setback::Silent(_) => Some(Ending::Failed(UNEXPECTED_REPLY)),
+            Setback::Excluded(_) | Setback::Awaited(_) | Setback::Silent(_) => {
+                Some(Ending::Failed(UNEXPECTED_REPLY))
+            }
             _ => None,
         });
         // After the last attempt, the participants are told so; the decider reserves only for another.
@@ -184,6 +186,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
                 }
                 Setback::Changed
                 | Setback::Excluded(_)
+                | Setback::Awaited(_)
                 | Setback::Silent(_)
                 | Setback::Uncertain(_) => unreachable!("these end the transaction"),
             }

@@ -100,7 +100,7 @@ pub(super) struct TransactionPlan<'a> {
     /// The groups that may log the arguments of central steps; `None` if all may.
     pub(super) callable: Option<BTreeSet<GroupId>>,
     pub(super) table: KeyTable<'a>,
-    /// Set in a batch that may change the keys of feeds.
+    /// Set in a batch that may change the keys of feeds, or has awaited keys.
     pub(super) item_names: Option<ItemNames>,
 }
 
@@ -251,6 +251,9 @@ impl<'a> TransactionPlan<'a> {
     ) -> Result<Self, CommandError> {
         let (mut table, mut steps) = split(groups, request, findings)?;
         let (census, predictor) = (&findings.census, &findings.predictor);
+        if !predictor.only_lends() {
+            mark_awaited(groups, request, &mut table);
+        }
         let mut all: BTreeMap<GroupId, usize> = census.shares.keys().map(|it| (*it, 0)).collect();
         for key in &table.keys {
             *all.entry(key.group).or_default() += usize::from(key.is_central);
@@ -310,13 +313,10 @@ impl<'a> TransactionPlan<'a> {
             false => forced,
         };
         let decider = forced.unwrap_or_else(|| {
-            // A decider lends nothing.
-            let large = table
-                .keys
-                .iter()
-                .filter(|it| it.is_large)
-                .map(|it| it.group);
-            let preferred = large.min_by_key(|it| groups.distance(*it));
+            // A decider lends nothing, and serves its waiters at once.
+            let unlent = table.keys.iter().filter(|it| it.is_large || it.is_awaited);
+            let preferred = unlent.min_by_key(|it| (groups.distance(it.group), !it.is_large));
+            let preferred = preferred.map(|it| it.group);
             choose_decider(groups, candidates, preferred, !is_logged)
         });
         let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))
@@ -395,6 +395,23 @@ impl<'a> TransactionPlan<'a> {
             );
         }
         pairs
+    }
+}
+
+/// Makes the keys with waiters central, if the request has pipelines and central steps. The steps and
+/// the calls of a participant would not run in their serial order.
+fn mark_awaited(
+    groups: &impl GroupAccess,
+    request: &TransactionRequest<'_>,
+    table: &mut KeyTable<'_>,
+) {
+    if request.items.iter().any(|it| it.position > 0)
+        && table.keys.iter().any(|it| it.is_central)
+        && let Some(is_awaited) = groups.hints().awaited()
+    {
+        for key in table.keys.iter_mut().filter(|it| is_awaited(it.name)) {
+            (key.is_awaited, key.is_central) = (true, true);
+        }
     }
 }
 

@@ -163,7 +163,9 @@ impl Predictor {
     }
 
     pub(super) fn needs_rehearsal(&self, plan: &TransactionPlan<'_>) -> bool {
-        let would_travel = |key: &PlannedKey<'_>| key.is_large && key.group != plan.decider.group;
+        let would_travel = |key: &PlannedKey<'_>| {
+            (key.is_large || key.is_awaited) && key.group != plan.decider.group
+        };
         match (&self.forecast, self.stage) {
             (Some(forecast), _) => {
                 !forecast.fits(plan) || self.reads_time && forecast.lacks_pin(plan)

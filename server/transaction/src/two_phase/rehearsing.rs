@@ -255,6 +255,9 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
             },
             census: census.map(|it| it.group).collect(),
             open_prefixes: self.open_prefixes.to_vec(),
+            awaited: (keys.clone().filter(|it| it.is_awaited))
+                .map(|it| it.name.into())
+                .collect(),
             large: keys
                 .filter(|it| it.is_large)
                 .map(|it| it.name.into())

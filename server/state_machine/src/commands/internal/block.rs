@@ -11,7 +11,8 @@
 //! - `_LOOK node incarnation number` fetches a reply that was kept. Reply: the request's, or
 //!   `BLOCKED arrival kept`, or `GONE` if the client does not wait.
 //! - `_UNBLOCK node incarnation number` ends the waiting. Reply: the request's if it was served and
-//!   its reply is kept, else `REMOVED`, or `GONE` if the client did not wait.
+//!   its reply is kept, else `REMOVED`, or `GONE` if the client did not wait. From level 9, `PROMISED`
+//!   if a prepared transaction has served it; the waiting then ends with the verdict.
 //! - `_FORSAKE node incarnation is-over` ends the waiting of that node's incarnations up to this
 //!   one. Reply: OK.
 //!
@@ -287,7 +288,7 @@ impl Blocked {
         let mut words = ["BLOCKED ", digits.format(waiter.place.arrival_ms), kept].concat();
         let request = waiter.request();
         if waiter.kind == AwaitedType::Stream
-            && !request.arg(0).starts_with(b"_")
+            && !waiter.is_lookout()
             && let Some(first) = StreamOptions::of(request).first_key
         {
             for id in request.iter().skip((first + request.len()) / 2) {
@@ -306,6 +307,8 @@ pub enum Unblocked {
     Removed,
     /// The client was not waiting.
     Gone,
+    /// The client stops waiting with the verdict of a transaction, and is served if that commits.
+    Promised,
     /// The reply is the client's.
     Replied,
 }
@@ -317,6 +320,7 @@ impl Unblocked {
         match reply {
             b"+REMOVED\r\n" => Self::Removed,
             b"+GONE\r\n" => Self::Gone,
+            b"+PROMISED\r\n" => Self::Promised,
             _ => Self::Replied,
         }
     }
@@ -397,6 +401,8 @@ fn unblock(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         out.raw(&reply);
     } else if ctx.waiters.give_up(id, &mut ctx.keyspace.awaited) {
         out.simple("REMOVED");
+    } else if ctx.waiters.is_leaving(id) {
+        out.simple("PROMISED");
     } else {
         out.simple("GONE");
     }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::support::is_upgraded;
 use super::{Workload, WorkloadKind, pick, some_nodes};
-use crate::chaos::caller::Caller;
+use crate::chaos::caller::{Answer, Caller};
 use crate::chaos::context::Context;
 use crate::chaos::features::Shape;
 use crate::registers::{number_in, padded};
@@ -25,6 +25,8 @@ pub(super) const KIND: WorkloadKind = WorkloadKind {
     set_up,
 };
 
+const PUSH_AND_COUNT: &str =
+    "redis.call('INCR', KEYS[2]) return redis.call('RPUSH', KEYS[1], ARGV[1])";
 /// The last clients push.
 const PRODUCERS: usize = 2;
 /// Time for which the waiter of a dead node may be served, after its client has noticed the death.
@@ -37,6 +39,8 @@ const RESTRAINT_US: u64 = DEAD_WAITER_US + 300_000;
 
 struct Queues {
     queues: Vec<String>,
+    /// What makes pipelines of pushes use several groups.
+    counters: Vec<String>,
     consumers: Vec<Consumer>,
     ledger: Mutex<Ledger>,
 }
@@ -82,6 +86,7 @@ fn set_up(context: &Context, rng: &mut Rng) -> Result<Box<dyn Workload>> {
     });
     Ok(Box::new(Queues {
         queues: context.keys("queue"),
+        counters: context.keys("queue:pushes"),
         consumers: consumers.collect(),
         ledger: Mutex::default(),
     }))
@@ -145,8 +150,8 @@ impl Queues {
         if rng.u8(..3) > 0 || is_restrained(context) {
             return;
         }
-        let numbers = Vec::from_iter((0..*pick(&[1, 1, 1, 3], rng)).map(|_| rng.u64(..)));
-        let values = Vec::from_iter(numbers.iter().map(|it| padded(*it, rng))).join(" ");
+        let numbers = Vec::from_iter((0..*pick(&[1, 1, 2, 3], rng)).map(|_| rng.u64(..)));
+        let values = Vec::from_iter(numbers.iter().map(|it| padded(*it, rng)));
         self.ledger.lock().elements.extend(numbers.iter().map(|it| {
             (
                 *it,
@@ -157,12 +162,44 @@ impl Queues {
                 },
             )
         }));
-        let answer = caller.run(&format!("RPUSH {} {values}", self.queues[queue]));
-        for number in numbers {
+        let answers = self.push(&self.queues[queue], &values, caller, rng);
+        for (number, answer) in numbers.into_iter().zip(answers) {
             let mut ledger = self.ledger.lock();
             let element = ledger.elements.entry(number).or_default();
             element.acknowledged = answer.is_ok().then(|| context.now());
             element.is_refused = answer.as_ref().is_err_and(|it| !it.may_have_run);
+        }
+    }
+
+    /// Returns an answer for each value. Pipelines serve the waiters in the middle of their batch.
+    fn push(
+        &self,
+        queue: &str,
+        values: &[String],
+        caller: &mut Caller<'_>,
+        rng: &mut Rng,
+    ) -> Vec<Answer> {
+        let (counter, values) = (pick(&self.counters, rng), values.iter().map(String::as_str));
+        match rng.u8(..3) {
+            0 if is_upgraded(caller.context, caller.context.now()) => {
+                let call = |value| ["EVAL", PUSH_AND_COUNT, "2", queue, counter, value];
+                caller.pipeline(&Vec::from_iter(values.map(call)))
+            }
+            1 => {
+                let lines = values.flat_map(|it| {
+                    [
+                        vec!["RPUSH", queue, it],
+                        vec!["INCR", counter],
+                        vec!["LLEN", queue],
+                    ]
+                });
+                let answers = caller.pipeline(&Vec::from_iter(lines));
+                answers.into_iter().step_by(3).collect()
+            }
+            _ => {
+                let words = Vec::from_iter(["RPUSH", queue].into_iter().chain(values));
+                vec![caller.call(&words); words.len() - 2]
+            }
         }
     }
 

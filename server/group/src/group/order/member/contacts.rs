@@ -124,8 +124,7 @@ impl Member {
                 && state
                     .waiters
                     .of_incarnation(node, incarnation)
-                    .next()
-                    .is_some()
+                    .any(|(id, _)| !state.waiters.is_leaving(id))
                 && !injected_bug::is_on(InjectedBug::LostNodesServed);
             (is_over || is_lost).then(|| forsake(node, incarnation, is_over))
         };

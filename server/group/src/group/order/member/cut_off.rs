@@ -95,7 +95,7 @@ impl Member {
         }
         let (state, own) = (self.shared.state.read(), self.options.origin);
         let has_waiters =
-            (state.waiters.of_incarnation(own.node, own.incarnation)).any(|it| !it.kept);
+            (state.waiters.of_incarnation(own.node, own.incarnation)).any(|(_, it)| !it.kept);
         drop(state);
         let observer = self.shared.hooks.observer.as_ref();
         let is_awaited = has_waiters || observer.is_some_and(|it| it.has_event_subscribers());

@@ -184,7 +184,7 @@ pub(super) fn run_calls(
     group: &Keyspace,
     now_ms: i64,
     calls: &[KeyCall],
-    mut after_each: impl FnMut(&WriteContext<'_>),
+    mut after_each: impl FnMut(&mut WriteContext<'_>),
 ) -> Result<Option<Vec<CallReply>>, CommandError> {
     let (mut replies, mut bytes) = (Vec::with_capacity(calls.len()), 0);
     for call in calls {

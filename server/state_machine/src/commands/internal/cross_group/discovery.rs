@@ -6,37 +6,39 @@ use std::collections::BTreeSet;
 use std::iter::once;
 
 use bailiwick_authority::authority::Place;
-use bailiwick_authority::transactions::{PartReport, WriteSet};
+use bailiwick_authority::transactions::{Key, PartReport};
 use bailiwick_frame::{Encoder, RequestBuf};
 use bailiwick_ids::Feature;
 
 use super::part::ParsedPart;
 use super::scope::Deviation;
-use super::scratch::Scratch;
+use super::scratch::{PartWrites, Scratch};
+use super::waking::PartWaiters;
 use super::{batch, report_missing, reserved_until_ms};
 use crate::commands::{CommandError, CountersMark, ReadContext, WriteContext};
 
 /// Maximum number of runs in one entry. Each may take as long as a script can.
 const MAX_RUNS: usize = 8;
 
-/// Returns the changes of the group's own keys, and those for each loan. `None` if the run does not
-/// count, which has been reported then.
+/// `None` if the run does not count, which has been reported then.
 pub(super) fn run_decisive(
     ctx: &mut WriteContext<'_>,
     part: &ParsedPart<'_>,
+    waiters: &PartWaiters,
     out: &mut Encoder<'_>,
-) -> Result<Option<(WriteSet, Vec<WriteSet>)>, CommandError> {
-    if part.is_self_contained_batch() {
+) -> Result<Option<PartWrites>, CommandError> {
+    if part.is_self_contained_batch() && waiters.is_empty() {
         return batch::run_direct(ctx, part, out).map(Some);
     }
     let (priority, start, growth_left) = (part.head.priority, out.position(), *ctx.growth_left);
     let (mut found, mut runs) = (BTreeSet::<Box<[u8]>>::new(), 0);
     let scripts = part.changes_scripts(ctx.level).then(|| ctx.scripts.clone());
     loop {
-        let added = found.iter().map(|key| &**key);
-        let widened = (runs > 0).then(|| RequestBuf::of(part.keys.iter().chain(added)));
+        let added = waiters.added.iter().chain(&found).map(|key| &**key);
+        let is_widened = runs > 0 || !waiters.added.is_empty();
+        let widened = is_widened.then(|| RequestBuf::of(part.keys.iter().chain(added)));
         let keys = widened.as_ref().map_or(part.keys, |it| it.get(0));
-        let mut scratch = Scratch::for_write(part, keys, &ctx.reader())?;
+        let mut scratch = Scratch::for_write(part, keys, waiters, &ctx.reader())?;
         let (mark, told_us) = (CountersMark::new(ctx.counters), ctx.scripts.told_us());
         let ran = scratch.run(part, ctx, out);
         let mut missing = scratch.take_missing();
@@ -44,7 +46,7 @@ pub(super) fn run_decisive(
             let has_question = matches!(ran, Err(CommandError::NotServed(_)));
             *it == Deviation::NeedsAllKeys || missing.is_empty() && !has_question
         });
-        let counts = missing.is_empty() && deviation.is_none() && scratch.undescribed().is_empty();
+        let counts = missing.is_empty() && deviation.is_none() && scratch.excluded().is_empty();
         if part.head.calls.is_some() && (!counts || ran.is_err()) {
             ctx.scripts.untell_time(told_us);
         }
@@ -78,7 +80,7 @@ pub(super) fn run_decisive(
             let is_observed = |key: &&[u8]| {
                 policies.needs_lone_item(key, is_itemized) || ctx.waiters.is_awaited(key)
             };
-            let mut excluded = scratch.undescribed();
+            let mut excluded = scratch.excluded();
             excluded.extend(missing.iter().map(|key| &**key).filter(is_observed));
             if !excluded.is_empty() {
                 return part
@@ -105,21 +107,22 @@ pub(super) fn run_decisive(
     }
 }
 
-/// Those of the missing keys that the group can add to the next run.
-fn free_keys(
-    ctx: &ReadContext<'_>,
-    part: &ParsedPart<'_>,
-    missing: &BTreeSet<Box<[u8]>>,
-) -> Vec<Box<[u8]>> {
-    let (authority, priority) = (ctx.authority, part.head.priority);
-    let is_written_after_pin = part.written_after_pin(ctx);
-    let is_free = |key: &[u8]| {
+/// Returns a test of whether the group can add a key to a part, unless there is a conflict.
+pub(super) fn may_add(ctx: &ReadContext<'_>, part: &ParsedPart<'_>) -> impl Fn(&[u8]) -> bool {
+    let (authority, is_written_after_pin) = (ctx.authority, part.written_after_pin(ctx));
+    move |key| {
         // Readers have to be told of a FRESH key before the entry that changes it.
         authority.place(key) == Place::Here
             && !authority.policies().is_fresh(key)
             && authority.homeless(key).is_none()
-            && (authority.transactions.conflict(once(key), priority, false)).is_none()
             && !is_written_after_pin(key)
-    };
-    missing.iter().filter(|key| is_free(key)).cloned().collect()
+    }
+}
+
+/// Those of the missing keys that the group can add to the next run.
+fn free_keys(ctx: &ReadContext<'_>, part: &ParsedPart<'_>, missing: &BTreeSet<Key>) -> Vec<Key> {
+    let (may_add, transactions) = (may_add(ctx, part), &ctx.authority.transactions);
+    let conflicts = |key| (transactions.conflict(once(key), part.head.priority, false)).is_some();
+    let free = missing.iter().filter(|key| may_add(key) && !conflicts(key));
+    free.cloned().collect()
 }

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::transactions::{CallingItem, Key, TransactionId};
 
-use super::set_events::{self, EventRecord, put_event, put_item, put_state};
+use super::set_events::{self, EventRecord, put_event, put_item, put_state, put_waiter};
+use crate::author::Author;
 use crate::commands::WriteContext;
 use crate::commands::internal::feeds::{self, NewState, NewStates};
 use crate::commands::key_change::KeyChange;
@@ -22,6 +23,8 @@ const MAX_STATE_BYTES: usize = 16 << 20;
 /// The items of one run in a scratch keyspace.
 #[derive(Default)]
 pub(super) struct ItemRecorder {
+    /// That of the part.
+    author: Author,
     ended: Vec<EndedItem>,
     state_bytes: usize,
     /// The keys whose states have found no room. The run counts only if there are none.
@@ -30,6 +33,8 @@ pub(super) struct ItemRecorder {
 
 struct EndedItem {
     item: CallingItem,
+    /// True if it is a waiter that was served after that item.
+    is_waiter: bool,
     /// The number of the run's events up to its end.
     events_end: usize,
     states: NewStates,
@@ -44,11 +49,33 @@ struct CommittedItem {
     across: Option<TransactionId>,
     events: Vec<KeyChange>,
     states: NewStates,
+    /// The waiters that were served after it.
+    waiters: Vec<Self>,
 }
 
 impl ItemRecorder {
+    pub(super) fn new(author: Author) -> Self {
+        Self {
+            author,
+            ..Self::default()
+        }
+    }
+
     /// Notes that the steps or the calls of an item have run in the keyspace of `ctx`.
     pub(super) fn end(&mut self, ctx: &WriteContext<'_>, item: &CallingItem) {
+        self.push(ctx, item.clone(), false);
+    }
+
+    /// Notes that a waiter has run there, if the part has items.
+    pub(super) fn end_waiter(&mut self, ctx: &WriteContext<'_>) {
+        if let Some(last) = self.ended.last()
+            && last.events_end < ctx.counters.key_changes.len()
+        {
+            self.push(ctx, last.item.clone(), true);
+        }
+    }
+
+    fn push(&mut self, ctx: &WriteContext<'_>, item: CallingItem, is_waiter: bool) {
         let (key_changes, policies) = (&ctx.counters.key_changes, ctx.authority.policies());
         let first = self.ended.last().map_or(0, |it| it.events_end);
         let keys = key_changes.with_list(|it| feeds::keys_to_describe(policies, &it[first..]));
@@ -63,7 +90,8 @@ impl ItemRecorder {
             states.insert((database, key), state);
         }
         self.ended.push(EndedItem {
-            item: item.clone(),
+            item,
+            is_waiter,
             events_end: key_changes.len(),
             states,
         });
@@ -82,6 +110,14 @@ impl ItemRecorder {
         let mut done = 0;
         for ended in &self.ended {
             let (own, mut item) = (&events[done..ended.events_end], ended.item.clone());
+            if ended.is_waiter {
+                // Its keys are all in the last set, and the item may go on after it.
+                item.across = None;
+                put_item(&item, &mut encoded[sets - 1]);
+                put_waiter(&mut encoded[sets - 1]);
+                last_serials[sets - 1] = Some(item.serial);
+            }
+            let homes = if ended.is_waiter { &[] } else { homes };
             let mut home = homes.iter().find(|it| it.0 == item.serial).map(|it| it.1);
             if home
                 .take_if(|home| own.iter().all(|it| set_of(&it.key) == *home))
@@ -101,16 +137,17 @@ impl ItemRecorder {
             for event in own {
                 let set = set_of(&event.key);
                 begin_item(set, &mut encoded[set]);
-                put_event(event, &mut encoded[set]);
+                put_event(event, self.author, &mut encoded[set]);
             }
             for (place, state) in &ended.states {
                 put_state(place, state, &mut encoded[set_of(&place.1)]);
             }
+            last_serials[sets - 1].take_if(|_| ended.is_waiter);
             done = ended.events_end;
         }
         // A part without items has all its events here.
         for event in &events[done..] {
-            put_event(event, &mut encoded[set_of(&event.key)]);
+            put_event(event, self.author, &mut encoded[set_of(&event.key)]);
         }
         encoded
     }
@@ -127,6 +164,9 @@ impl ItemReplay {
                     item.across = item.across.or(across);
                     current = Some(item);
                 }
+                EventRecord::Waiter => {
+                    current = current.map(|it| it.waiters.push_mut(CommittedItem::default()));
+                }
                 EventRecord::Event(event) => match &mut current {
                     Some(item) => item.events.push(event),
                     None => ctx.counters.key_changes.repeat(event),
@@ -142,11 +182,16 @@ impl ItemReplay {
 
     /// Repeats the events of the items, and gives feeds their entries.
     pub(super) fn finish(self, ctx: &mut WriteContext<'_>) {
-        for item in self.0.into_values() {
-            for event in item.events {
-                ctx.counters.key_changes.repeat(event);
-            }
-            feeds::append_item(ctx, item.across, item.states);
+        self.0.into_values().for_each(|it| it.repeat(ctx));
+    }
+}
+
+impl CommittedItem {
+    fn repeat(self, ctx: &mut WriteContext<'_>) {
+        for event in self.events {
+            ctx.counters.key_changes.repeat(event);
         }
+        feeds::append_item(ctx, self.across, self.states);
+        self.waiters.into_iter().for_each(|it| it.repeat(ctx));
     }
 }

@@ -25,6 +25,7 @@ mod install;
 mod items;
 mod joint;
 mod key_hashing;
+mod late_waiters;
 mod lent_replies;
 mod levels;
 mod listings;
@@ -43,6 +44,7 @@ mod scope;
 mod scratch;
 mod set_events;
 mod time;
+mod waking;
 mod whole_group;
 
 use std::collections::BTreeSet;
@@ -83,8 +85,10 @@ use bailiwick_authority::transactions::{
 };
 use discovery::run_decisive;
 use install::{highest_database, install};
+use late_waiters::unread_streams;
 use part::{ParsedPart, usable_databases};
-use scratch::{Scratch, read_step};
+use scratch::{PartWrites, Scratch, read_step};
+use waking::PartWaiters;
 
 const DISOWNED: CommandError =
     CommandError::text("TRYAGAIN the transaction is left to PREFIX RECLAIM; repeat that order");
@@ -402,6 +406,18 @@ fn obstacle<'a>(
     }
 }
 
+/// The waiters that a part without obstacles serves, or the report if it cannot.
+fn gather_waiters<'a>(
+    ctx: &mut WriteContext<'_>,
+    part: &ParsedPart<'a>,
+    takes_locks: bool,
+) -> Result<PartWaiters, PartReport<'a>> {
+    let waiters = PartWaiters::of(ctx, part, takes_locks)?;
+    let added = waiters.added.iter().map(|key| &**key);
+    (ctx.authority.transactions).overtake(added, part.head.priority);
+    Ok(waiters)
+}
+
 fn due_ms(ctx: &WriteContext<'_>, part: &ParsedPart<'_>) -> i64 {
     ctx.now_ms.saturating_add_unsigned(part.head.patience_ms)
 }
@@ -434,41 +450,60 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         if let Some(report) = obstacle(ctx, &part, true)? {
             return part.report_only(&report, start, out);
         }
+        let waiters = match gather_waiters(ctx, &part, true) {
+            Ok(waiters) => waiters,
+            Err(report) => return part.report_only(&report, start, out),
+        };
         let hold = || pages::hold_loan(ctx.keyspace, &part, ctx.now_ms);
         let _held = ctx.counters.damage.check(hold)?;
         let values = match part.loan(&ctx.reader()) {
             Ok(values) => values,
             Err(report) => return part.report_only(&report, start, out),
         };
-        let mut scratch = Scratch::for_write(&part, part.kept(), &ctx.reader())?;
+        let widened = waiters.widen(part.kept());
+        let kept = widened.as_ref().map_or(part.kept(), |it| it.get(0));
+        let mut scratch = Scratch::for_write(&part, kept, &waiters, &ctx.reader())?;
         scratch.run(&part, ctx, out)?;
         if !scratch.take_missing().is_empty() {
             return Err(MALFORMED);
         }
-        let undescribed = scratch.undescribed();
-        if !undescribed.is_empty() {
-            return part.report_only(&PartReport::Excluded(undescribed), start, out);
+        let excluded = scratch.excluded();
+        if !excluded.is_empty() {
+            return part.report_only(&PartReport::Excluded(excluded), start, out);
         }
         let Some(replies) = scratch.replies.take() else {
             return part.report_only(&PartReport::TooLarge, start, out);
         };
         residency::check_listings(ctx.authority, &part, &replies)?;
-        let mut writes = scratch.into_writes(&part, (ctx.keyspace, ctx.level))?.0;
+        let PartWrites {
+            own: mut writes,
+            served,
+            ..
+        } = scratch.into_writes(&part, (ctx.keyspace, ctx.level))?;
         let promised = part.head.room.as_ref().and_then(|it| it.promised.first());
         writes.promised_bytes = promised.map(|it| *it as u64);
-        let unread = batch::unread_streams(ctx, &part, &writes);
+        let unread = unread_streams(ctx, &part, &writes);
         if !unread.is_empty() {
             return part.report_only(&PartReport::Excluded(unread), start, out);
+        }
+        let (mut keys, mut memory_bytes) = (
+            copy_keys(part.keys),
+            unshared_bytes(&writes, ctx.keyspace, args),
+        );
+        keys.extend(waiters.added.iter().cloned().map(Bytes::from));
+        for (waiter, reply) in served {
+            memory_bytes += reply.len();
+            ctx.waiters.promise(waiter, part.head.id, reply);
         }
         let prepared = PreparedPart {
             priority: part.head.priority,
             decider: GroupId(part.head.decider),
             since_ms: ctx.now_ms,
             due_ms: due_ms(ctx, &part),
-            keys: copy_keys(part.keys),
+            keys,
             is_whole_group: part.head.whole_group.is_some(),
             is_disowned: false,
-            memory_bytes: unshared_bytes(&writes, ctx.keyspace, args),
+            memory_bytes,
             writes,
         };
         ctx.authority.transactions.lock(part.head.id, prepared);
@@ -557,13 +592,22 @@ fn commit(
     out: &mut Encoder<'_>,
 ) -> Result<bool, CommandError> {
     let (head, start) = (&part.head, out.position());
-    let Some((own, mut lent)) = run_decisive(ctx, part, out)? else {
+    let waiters = match gather_waiters(ctx, part, false) {
+        Ok(waiters) => waiters,
+        Err(report) => return part.report_only(&report, start, out).map(|()| false),
+    };
+    let Some(PartWrites {
+        own,
+        mut lent,
+        served,
+    }) = run_decisive(ctx, part, &waiters, out)?
+    else {
         return Ok(false);
     };
     for (set, loan) in lent.iter_mut().zip(&head.loans) {
         set.time_floor = time::own_floor(&ctx.reader()).filter(|_| !loan.values.is_empty());
     }
-    let unread = batch::unread_streams(ctx, part, &own);
+    let unread = unread_streams(ctx, part, &own);
     if !unread.is_empty() {
         return part
             .report_only(&PartReport::Excluded(unread), start, out)
@@ -611,6 +655,9 @@ fn commit(
     ctx.authority.transactions.withdraw(head.priority);
     add_databases(ctx.keyspace, &own, ctx.level);
     install(ctx, &[&own], ctx.now_ms);
+    for (waiter, reply) in served {
+        ctx.waiters.finish(waiter, reply, &mut ctx.keyspace.awaited);
+    }
     if part.steps.iter().any(|it| it.command.changes_libraries()) {
         crate::commands::effects::replaced_libraries(ctx);
     }
@@ -734,6 +781,8 @@ fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
     };
     out.ok();
     with_locks(ctx, |ctx| {
+        let is_committed = matches!(verdict, Verdict::Commit(_));
+        (ctx.waiters).settle(id, is_committed, &mut ctx.keyspace.awaited);
         let transactions = &mut ctx.authority.transactions;
         let part = transactions.unlock(id);
         if part.as_ref().is_some_and(|it| it.is_whole_group) {

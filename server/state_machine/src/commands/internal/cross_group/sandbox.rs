@@ -8,10 +8,13 @@ use bailiwick_ids::{GroupId, Level};
 use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, NewValue, Stamp, TimeShift};
 
 use super::calls::{REHEARSAL_BYTES, run_call, run_like, with_pin};
-use crate::commands::{Command, CommandError, Counters, ScriptInput, Scripts, WriteContext};
+use crate::commands::{
+    Command, CommandError, Counters, ReadContext, ScriptInput, Scripts, WriteContext,
+    lookup_logged, would_wait,
+};
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
-use crate::waiters::Waiters;
+use crate::waiters::{Waiter, Waiters};
 
 pub(super) const INPUT: ScriptInput<'static> = ScriptInput {
     is_rehearsal: true,
@@ -94,6 +97,20 @@ impl Sandbox {
         self.allow_for(args.iter());
         let input = INPUT;
         run_like(&mut self.context(now_ms, None, &input), call, command, args)
+    }
+
+    /// Whether a waiter, all of whose keys are here, would find nothing and change nothing.
+    pub(super) fn would_wait(&mut self, waiter: &Waiter, now_ms: i64) -> bool {
+        let (input, request) = (INPUT, waiter.request());
+        let ctx = self.context(now_ms, None, &input);
+        let reader = ReadContext {
+            database: waiter.database,
+            may_wait: true,
+            touch: false,
+            counters: &Counters::default(),
+            ..ctx.reader()
+        };
+        lookup_logged(request).is_ok_and(|it| would_wait(&reader, &it, request).is_some())
     }
 
     pub(super) fn context<'a>(

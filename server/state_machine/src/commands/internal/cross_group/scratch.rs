@@ -15,6 +15,7 @@ use bailiwick_ids::{Feature, GroupId, Level};
 use bailiwick_keyspace::{
     AccessClock, Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Object, Stamp, TimeShift,
 };
+use bytes::Bytes;
 
 use super::calls::{run_calls, with_pin};
 use super::items::ItemRecorder;
@@ -26,6 +27,7 @@ use super::router::CallRouter;
 use super::sandbox::Sandbox;
 use super::scope::Deviation;
 use super::time::raise_floor;
+use super::waking::{PartWaiters, ServedWaiters};
 use super::whole_group::{WholeGroup, take_written, track_written};
 use super::{KeyScope, add_databases, is_listing, needs_whole_groups};
 use crate::commands::effects::EffectsBasis;
@@ -38,9 +40,20 @@ use crate::commands::{
     CommandError, Handler, Keys, Outcome, ReadContext, ScriptInput, WriteCaller, WriteContext,
     events, pages,
 };
+use crate::waiters::WaiterId;
 
 const TOO_MANY: CommandError =
     CommandError::text("ERR the transaction changes too many keys; nothing was done");
+
+/// What a run that counts has done.
+pub(super) struct PartWrites {
+    /// The changes of the group's own keys.
+    pub(super) own: WriteSet,
+    /// Those for each loan, in its lender's time.
+    pub(super) lent: Vec<WriteSet>,
+    /// The waiters that it has served, with their replies.
+    pub(super) served: Vec<(WaiterId, Bytes)>,
+}
 
 pub(super) struct Scratch<'a> {
     keyspace: Keyspace,
@@ -50,6 +63,8 @@ pub(super) struct Scratch<'a> {
     scope: Option<KeyScope<'a>>,
     events: Vec<KeyChange>,
     items: ItemRecorder,
+    /// `None` unless waiters are served between the items.
+    served: Option<ServedWaiters>,
     effects: Option<Box<PreparedEffects>>,
     whole_group: Option<WholeGroup<'a>>,
     /// The index of each loan whose times were shifted, and the shift.
@@ -69,14 +84,18 @@ impl<'a> Scratch<'a> {
     pub(super) fn for_write(
         part: &'a ParsedPart<'a>,
         own: Args<'a>,
+        waiters: &PartWaiters,
         ctx: &ReadContext<'_>,
     ) -> Result<Self, CommandError> {
         ctx.counters.damage.check(|| {
             let overwritten = part.overwritten_keys();
-            let keys = own.iter().filter(|key| !overwritten.contains(key));
+            let is_needed = |key: &&[u8]| !waiters.is_empty() || !overwritten.contains(key);
+            let keys = own.iter().filter(is_needed);
             (part.entries(keys, ctx.keyspace, ctx.now_ms)).try_for_each(|(_, entry)| entry.load())
         })?;
-        Self::new(part, own, ctx)
+        let mut scratch = Self::with_keys(part, own, !waiters.is_empty(), ctx)?;
+        scratch.served = (!waiters.is_empty()).then(|| waiters.begin(part, &mut scratch.keyspace));
+        Ok(scratch)
     }
 
     /// Takes these keys of the group's keyspace, and those that other groups have lent.
@@ -85,9 +104,18 @@ impl<'a> Scratch<'a> {
         own: Args<'a>,
         ctx: &ReadContext<'_>,
     ) -> Result<Self, CommandError> {
+        Self::with_keys(part, own, false, ctx)
+    }
+
+    fn with_keys(
+        part: &'a ParsedPart<'a>,
+        own: Args<'a>,
+        has_waiters: bool,
+        ctx: &ReadContext<'_>,
+    ) -> Result<Self, CommandError> {
         let (from, loans) = (ctx.keyspace, &part.head.loans);
-        // Rehearsed steps never run in place.
-        let marks = part.head.batch.filter(|_| part.rehearsed().is_none());
+        // Rehearsed steps never run in place, and the marks do not know what waiters write.
+        let marks = (part.head.batch).filter(|_| part.rehearsed().is_none() && !has_waiters);
         let marks = marks.unwrap_or_default().keys;
         let is_copied = |at: &usize| marks.get(*at).is_none_or(|it| it & BatchMarks::COPIED != 0);
         let copied = Vec::from_iter((0..own.len()).filter(is_copied).map(|at| own.arg(at)));
@@ -97,7 +125,8 @@ impl<'a> Scratch<'a> {
             own: Vec::new(),
             scope: (!part.is_self_contained_batch()).then(|| KeyScope::new(at_hand())),
             events: Vec::new(),
-            items: ItemRecorder::default(),
+            items: ItemRecorder::new(ctx.counters.key_changes.author()),
+            served: None,
             effects: None,
             whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
             shifts: Vec::new(),
@@ -124,7 +153,7 @@ impl<'a> Scratch<'a> {
             from.prefetch(keys.iter().map(|key| (part.databases.start, *key)));
             for (database, entry) in part.entries(keys.iter().copied(), from, ctx.now_ms) {
                 let value = match entry.cold_value() {
-                    Some(cold) if overwritten.contains(entry.key()) => {
+                    Some(cold) if !has_waiters && overwritten.contains(entry.key()) => {
                         NewValue::Object(Object::Cold(cold.clone()))
                     }
                     _ => NewValue::Same(entry),
@@ -349,9 +378,16 @@ impl<'a> Scratch<'a> {
         let calls_listings = rehearsed.is_some_and(|it| !it.key_counts.is_empty());
         let (scope, mut is_overlong) = (self.scope.as_ref(), false);
         let (items, mut item_ends) = (&mut self.items, part.item_ends());
-        let mut end_item = |inner: &WriteContext<'_>| {
-            if let Some(item) = item_ends.next().flatten() {
+        let (may_be_in_place, served) = (self.served.is_none(), &mut self.served);
+        let mut end_item = |inner: &mut WriteContext<'_>, marks: u8| {
+            let item = item_ends.next().flatten();
+            if let Some(item) = item {
                 items.end(inner, item);
+            }
+            if let Some(served) = served
+                && (item.is_some() || marks & BatchMarks::ENDS_ITEM != 0)
+            {
+                served.serve(inner, |inner| items.end_waiter(inner));
             }
         };
         let run = |inner: &mut WriteContext<'_>| {
@@ -373,7 +409,7 @@ impl<'a> Scratch<'a> {
                         (_, Some(router)) => {
                             router.run_step(inner, part.caller(), index.get(), step, out)
                         }
-                        _ if step.marks & BatchMarks::IN_PLACE != 0 => {
+                        _ if may_be_in_place && step.marks & BatchMarks::IN_PLACE != 0 => {
                             logged_read_step(inner, Some(group), step, out)
                         }
                         _ => write_step(inner, part, step, out),
@@ -387,14 +423,14 @@ impl<'a> Scratch<'a> {
                     is_overlong = true;
                 }
                 index.set(index.get() + 1);
-                end_item(inner);
+                end_item(inner, step.marks);
                 outcome
             })?;
             check_damage()?;
             if let Some(lent) = &lent {
                 lent.finish(router.as_ref().is_some_and(|it| it.has_read_time.get()));
             }
-            run_calls(inner, group, now_ms, part.own_calls(), &mut end_item)
+            run_calls(inner, group, now_ms, part.own_calls(), |it| end_item(it, 0))
         };
         let run = || with_pin(inner, rehearsed.and_then(|it| it.pin), run);
         let ((outcome, events), effects) = counters
@@ -416,9 +452,11 @@ impl<'a> Scratch<'a> {
         self.scope.as_ref().is_some_and(KeyScope::is_exhausted)
     }
 
-    /// The keys that have to leave a batch, because their feeds need too many of their values.
-    pub(super) fn undescribed(&self) -> Vec<&[u8]> {
-        self.items.undescribed.iter().map(|key| &**key).collect()
+    /// The keys that have to leave a batch, because their feeds or waiters need too much memory.
+    pub(super) fn excluded(&self) -> Vec<&[u8]> {
+        let unserved = self.served.iter().flat_map(|it| &it.unserved);
+        let keys = self.items.undescribed.iter().chain(unserved);
+        keys.map(|key| &**key).collect()
     }
 
     /// The keys that the steps have used without having them.
@@ -429,12 +467,12 @@ impl<'a> Scratch<'a> {
             .unwrap_or_default()
     }
 
-    /// Returns the changes of the group's own keys, and those for each loan in its lender's time.
+    /// Ends a run that counts.
     pub(super) fn into_writes(
         self,
         part: &ParsedPart<'_>,
         (group, level): (&mut Keyspace, Level),
-    ) -> Result<(WriteSet, Vec<WriteSet>), CommandError> {
+    ) -> Result<PartWrites, CommandError> {
         if part.head.batch.is_some() {
             // Other commands run before the verdict, and must not get the same room or tokens.
             group
@@ -492,7 +530,8 @@ impl<'a> Scratch<'a> {
         for (at, shift) in self.shifts {
             shift_times(&mut lent[at], shift.reversed());
         }
-        Ok((own, lent))
+        let served = self.served.map(|it| it.replies).unwrap_or_default();
+        Ok(PartWrites { own, lent, served })
     }
 }
 

@@ -1,13 +1,13 @@
 //! The events of a [`WriteSet`](bailiwick_authority::transactions::WriteSet), as they are encoded.
 //!
 //! ```text
-//! events = event* | (item (event | state)*)+
-//! event  = kind database key class name
+//! events = event* | (item (event | state | WAITER)*)+
+//! event  = (AUTHOR node incarnation number)? kind database key class name
 //! item   = ITEM serial 0 | ITEM serial 1 name
 //! state  = STATE database key fields
 //! ```
 //!
-//! Only a batch with [items](super::items) has the second form, which belongs to level 9.
+//! Only a batch with [items](super::items) has the second form. It belongs to level 9, as do authors.
 
 use std::borrow::Cow;
 
@@ -48,6 +48,8 @@ const KINDS: [ChangeKind; 11] = [
 /// These take the place of a kind.
 const ITEM: u8 = 64;
 const STATE: u8 = 65;
+const WAITER: u8 = 66;
+const AUTHOR: u8 = 67;
 
 /// One piece of the events.
 pub(super) enum EventRecord {
@@ -56,6 +58,8 @@ pub(super) enum EventRecord {
     Item(usize, Option<TransactionId>),
     /// The state in which that item has left a key of this database.
     State((usize, Key), NewState),
+    /// The further records belong to a waiter that is served after that item.
+    Waiter,
 }
 
 /// Whether the events are divided into items.
@@ -75,12 +79,21 @@ pub(super) fn databases(events: &[u8]) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || skip_record(&mut reader)).flatten()
 }
 
-/// Appends an event.
-pub(super) fn put_event(change: &KeyChange, out: &mut Vec<u8>) {
+/// Appends an event. Its author is left out if it is the `usual` one.
+pub(super) fn put_event(change: &KeyChange, usual: Author, out: &mut Vec<u8>) {
     let Some(kind) = KINDS.iter().position(|it| *it == change.what) else {
         return;
     };
-    let event = change.event.as_ref();
+    let (event, author) = (change.event.as_ref(), change.author);
+    if author != usual {
+        let numbers = [
+            AUTHOR.into(),
+            author.node.into(),
+            author.incarnation,
+            author.number,
+        ];
+        numbers.into_iter().for_each(|it| put_varint(out, it));
+    }
     put_varint(out, kind as u64);
     put_varint(out, change.database as u64);
     put_bytes(out, &change.key);
@@ -98,6 +111,11 @@ pub(super) fn put_item(item: &CallingItem, out: &mut Vec<u8>) {
     }
 }
 
+/// Begins the records of a waiter.
+pub(super) fn put_waiter(out: &mut Vec<u8>) {
+    out.push(WAITER);
+}
+
 /// Appends the state of a key.
 pub(super) fn put_state((database, key): &(usize, Key), state: &NewState, out: &mut Vec<u8>) {
     out.push(STATE);
@@ -110,7 +128,9 @@ fn take_event_record(reader: &mut Reader<'_>) -> Option<EventRecord> {
     match u8::try_from(reader.varint().ok()?).ok()? {
         ITEM => take_item(reader),
         STATE => take_state(reader),
-        kind => take_event(*KINDS.get(usize::from(kind))?, reader).map(EventRecord::Event),
+        WAITER => Some(EventRecord::Waiter),
+        AUTHOR => take_event(take_author(reader)?, reader.length().ok()?, reader),
+        kind => take_event(Author::default(), kind.into(), reader),
     }
 }
 
@@ -119,6 +139,8 @@ fn skip_record(reader: &mut Reader<'_>) -> Option<Option<usize>> {
     match u8::try_from(reader.varint().ok()?) {
         Ok(ITEM) => take_item(reader).map(|_| None),
         Ok(STATE) => take_state(reader).map(|_| None),
+        Ok(WAITER) => Some(None),
+        Ok(AUTHOR) => take_author(reader).map(|_| None),
         _ => {
             let (database, _key) = (reader.length().ok()?, reader.string().ok()?);
             let (_class, _name) = (reader.varint().ok()?, reader.string().ok()?);
@@ -138,17 +160,25 @@ fn take_state(reader: &mut Reader<'_>) -> Option<EventRecord> {
     Some(EventRecord::State(place, NewState::take(reader)?))
 }
 
-fn take_event(what: ChangeKind, reader: &mut Reader<'_>) -> Option<KeyChange> {
+fn take_author(reader: &mut Reader<'_>) -> Option<Author> {
+    Some(Author {
+        node: reader.varint().ok()?.try_into().ok()?,
+        incarnation: reader.varint().ok()?,
+        number: reader.varint().ok()?,
+    })
+}
+
+fn take_event(author: Author, kind: usize, reader: &mut Reader<'_>) -> Option<EventRecord> {
     let (database, key) = (reader.length().ok()?, reader.string().ok()?.into());
     let class = reader.varint().ok()?.checked_sub(1);
     let name = String::from_utf8_lossy(reader.string().ok()?).into_owned();
-    Some(KeyChange {
+    Some(EventRecord::Event(KeyChange {
         database,
         key,
-        what,
+        what: *KINDS.get(kind)?,
         event: class
             .and_then(|it| it.try_into().ok())
             .zip(Some(Cow::Owned(name))),
-        author: Author::default(),
-    })
+        author,
+    }))
 }

@@ -4,10 +4,12 @@ use bailiwick_authority::transactions::{Loan, PartReport, TransactionId, Verdict
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_ids::GroupId;
 use bailiwick_keyspace::Fullness;
+use bailiwick_keyspace::codec::Reader;
 
 use super::*;
 use crate::commands::lookup_logged;
 use crate::commands::testing::{Fixture, execute, run, show};
+use crate::waiters::{WaiterId, Waiters, Woken};
 
 const QUOTA_BYTES: usize = 10;
 
@@ -64,10 +66,11 @@ fn send(fixture: &mut Fixture, command: &str, lines: &str) -> String {
 
 fn release(fixture: &mut Fixture) {
     let nothing = WriteSet::default().encode(usize::MAX).unwrap();
-    let (id, verdict) = (
-        TransactionId::default().to_string(),
-        Verdict::Commit(&nothing).encode(),
-    );
+    end(fixture, Verdict::Commit(&nothing));
+}
+
+fn end(fixture: &mut Fixture, verdict: Verdict<'_>) {
+    let (id, verdict) = (TransactionId::default().to_string(), verdict.encode());
     assert_eq!(
         call(fixture, &[b"_RELEASE", id.as_bytes(), &verdict]),
         "+OK"
@@ -118,6 +121,7 @@ fn items_behave_as_they_do_alone() {
 #[test]
 fn troublesome_keys_are_excluded_without_any_effect() {
     let fixture = &mut Fixture::default();
+    fixture.level = Level::V8;
     for (number, request) in [
         "BLPOP once",
         "BLPOP twice",
@@ -154,6 +158,45 @@ fn troublesome_keys_are_excluded_without_any_effect() {
         let expected = format!("[\"{}\"]", report.encode().escape_ascii());
         assert_eq!(send(fixture, "_DECIDE", lines), expected);
         assert_eq!(fixture.keyspace.len_of(0), 0);
+    }
+}
+
+/// What the nodes are told about their waiters, each with its number.
+fn woken(fixture: &mut Fixture) -> String {
+    let told = |(id, woken): (WaiterId, Woken)| match woken {
+        Woken::Done(reply) => format!("{} {}", id.number, show(&reply)),
+        other => format!("{} {other:?}", id.number),
+    };
+    Vec::from_iter(fixture.waiters.take_woken().into_iter().map(told)).join(", ")
+}
+
+#[test]
+fn a_waiter_that_is_promised_an_element_ends_with_the_verdict() {
+    const WAITS: &str = "_BLOCK 1 1 1 2 0 BLPOP q 0; _BLOCK 2 1 2 2 0 BRPOPLPUSH q taken 0; \
+        _BLOCK 1 1 3 2 0 BLPOP q 0; _BLOCK 1 1 4 2 0 XREAD BLOCK 0 STREAMS x 0";
+    const ITEMS: &str = "RPUSH q a; RPUSH q b; RPUSH q c; RPUSH q d; XADD x 1 f v; XLEN x";
+    for is_committed in [true, false] {
+        let fixture = &mut Fixture::default();
+        run_all(fixture, WAITS);
+        assert!(send(fixture, "_PREPARE", ITEMS).starts_with("[1 1 1 1 "));
+        assert!(fixture.authority.transactions.is_locked(b"taken"));
+        let ends = "_UNBLOCK 1 1 1; _FORSAKE 2 1 1; _UNBLOCK 1 1 4";
+        assert_eq!(run_all(fixture, ends), "+PROMISED +OK +REMOVED");
+        assert_eq!(woken(fixture), "");
+        assert_eq!(fixture.waiters.incarnations(), [(1, 1)]);
+        let mut checkpoint = Vec::new();
+        fixture.waiters.put(&mut checkpoint);
+        fixture.waiters = Waiters::take(&mut Reader::new(&checkpoint)).unwrap();
+        if is_committed {
+            release(fixture);
+            assert_eq!(woken(fixture), r#"1 ["q" "a"], 2 "b", 3 ["q" "c"]"#);
+            assert_eq!(run_all(fixture, "LPOP q; LPOP taken"), r#""d" "b""#);
+        } else {
+            end(fixture, Verdict::Retry { is_firm: false });
+            assert_eq!(woken(fixture), "1 Again, 2 Again");
+            assert_eq!((fixture.waiters.len(), fixture.keyspace.len()), (1, 0));
+        }
+        fixture.waiters.check_invariants();
     }
 }
 

@@ -6,6 +6,7 @@ use bailiwick_authority::transactions::{
     CallReply, CallingItem, CallsHead, Key, KeyCall, TransactionId,
 };
 use bailiwick_frame::{Args, Encoder, RequestBuf};
+use bailiwick_keyspace::codec::Reader;
 use bailiwick_keyspace::{Entry, Keyspace};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -16,6 +17,7 @@ use crate::commands::internal::cross_group::part::KEYS_AT;
 use crate::commands::internal::feeds::{self, NewStates};
 use crate::commands::pages::{PageRequest, visit_requests};
 use crate::commands::{CommandError, CommandRef, Outcome, WriteContext};
+use crate::waiters::WaiterId;
 
 /// The calls that a shard is going to log.
 #[derive(Default)]
@@ -45,12 +47,23 @@ impl CallLog {
     }
 
     /// Makes an item of the calls since the last one.
-    pub(super) fn end_item(&mut self, serial: usize, across: Option<TransactionId>) {
+    pub(super) fn end_item(
+        &mut self,
+        serial: usize,
+        across: Option<TransactionId>,
+        served: Option<WaiterId>,
+    ) {
         if let calls @ 1.. = std::mem::take(&mut self.open_calls) {
+            let waiter = served.map(|id| {
+                let mut encoded = Vec::new();
+                id.put(&mut encoded);
+                encoded
+            });
             self.head.items.push(CallingItem {
                 serial,
                 calls,
                 across,
+                waiter,
             });
         }
     }
@@ -117,20 +130,35 @@ fn run_items(
     mut calls: &[ParsedCall<'_>],
     items: &[CallingItem],
 ) -> Result<u64, CommandError> {
-    let run = |ctx: &mut WriteContext<'_>, calls: &[ParsedCall<'_>], digest| {
-        calls.iter().try_fold(digest, |digest, call| {
+    let (counters, mut digest) = (ctx.counters, 0);
+    let mut run = |ctx: &mut WriteContext<'_>, calls: &[ParsedCall<'_>]| {
+        calls.iter().try_fold(Vec::new(), |_, call| {
             let answer = run_like(ctx, &call.template, &call.command, call.args)?;
-            Ok(xxh3_64_with_seed(&answer.reply, digest))
+            digest = xxh3_64_with_seed(&answer.reply, digest);
+            Ok::<_, CommandError>(answer.reply)
         })
     };
-    let (counters, mut digest) = (ctx.counters, 0);
     for item in items {
+        let own = calls.split_off(..item.calls).ok_or(MALFORMED)?;
+        let waiter = item
+            .waiter
+            .as_deref()
+            .map(|it| WaiterId::take(&mut Reader::new(it)));
+        let waiter = waiter.transpose().map_err(|_| MALFORMED)?;
         counters.begin_item(item.serial);
-        digest = run(ctx, calls.split_off(..item.calls).ok_or(MALFORMED)?, digest)?;
+        let author = counters.key_changes.author();
+        (counters.key_changes).set_author(waiter.map_or(author, WaiterId::author));
+        let last_reply = run(ctx, own);
+        counters.key_changes.set_author(author);
+        let last_reply = last_reply?;
+        if let Some(id) = waiter {
+            (ctx.waiters).finish(id, last_reply.into(), &mut ctx.keyspace.awaited);
+        }
         feeds::append_item(ctx, item.across, NewStates::new());
         counters.effects.end_item();
     }
-    run(ctx, calls, digest)
+    run(ctx, calls)?;
+    Ok(digest)
 }
 
 /// Like [`visit_requests`], for the calls of `_CALLS`.

@@ -34,7 +34,7 @@ use crate::commands::{
     WriteContext,
 };
 use crate::waiters::Waiters;
-use source::{ShardSource, WokenWaiters};
+use source::ShardSource;
 
 /// Maximum size of the replies to all steps.
 const MAX_REPLY_BYTES: usize = 8 << 20;
@@ -59,7 +59,7 @@ pub struct JointSteps {
 pub struct JointStep {
     pub command: CommandRef,
     pub database: usize,
-    /// True if its pipeline has a later item, before which the waiters of its keys would be served.
+    /// True if its pipeline has a later item, before which the waiters of its keys have to be served.
     pub has_successor: bool,
     /// Set for the last step of an item: the name that feeds give it if it uses several shards.
     pub ends_item: Option<TransactionId>,
@@ -102,7 +102,7 @@ pub struct ShardCalls {
 }
 
 impl JointResult {
-    /// The reply to each step. It is empty if the step has not run, since its item is returned.
+    /// The reply to each step.
     pub fn replies(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(&0).chain(&self.ends);
         (starts.zip(&self.ends)).map(|(start, end)| &self.replies[*start..*end])
@@ -153,13 +153,7 @@ impl JointSteps {
         };
         let (mut replies, mut ends, mut spent_steps) = (Vec::new(), Vec::new(), 0);
         let out = &mut Encoder::limited(&mut replies, self.protocol, &MAX_REPLY_BYTES);
-        let mut is_returned = false;
         for (index, step) in self.steps.iter().enumerate() {
-            if is_returned {
-                ends.push(out.position());
-                is_returned = step.has_successor || step.ends_item.is_none();
-                continue;
-            }
             calls.begin_step(index);
             self.run_step(ctx, &router, index, out)?;
             spent_steps += budget.spent_steps() * u64::from(step.command.runs_script());
@@ -167,12 +161,12 @@ impl JointSteps {
                 return None;
             }
             ends.push(out.position());
-            // Waiters are served after the round, so their pipeline has to go on after it.
-            match step.ends_item.map(|id| source.end_item(index + 1, id)) {
-                Some(WokenWaiters::Takers) => is_returned = step.has_successor,
-                // Two phases can serve these after the whole pipeline.
-                Some(WokenWaiters::Readers) if step.has_successor => return None,
-                _ => {}
+            if let Some(id) = step.ends_item {
+                source.end_item(id);
+                // Otherwise it is early enough if the shards serve them after the round.
+                if step.has_successor {
+                    source.serve_waiters().ok()?;
+                }
             }
         }
         let last = GroupTime {

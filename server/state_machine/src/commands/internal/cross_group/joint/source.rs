@@ -4,11 +4,12 @@
 //! so what is left of a quota is its bound on the growth within one entry.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::iter::once;
+use std::sync::Arc;
 
 use bailiwick_authority::transactions::{CallReply, Key, KeyCall, TimeFloor, TransactionId};
-use bailiwick_frame::ReplyRef;
+use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_ids::{Feature, GroupId};
 use bailiwick_keyspace::{Entry, Keyspace, NewValue};
 
@@ -20,6 +21,7 @@ use crate::commands::internal::cross_group::scratch::{add_copy, merge_access};
 use crate::commands::internal::limits;
 use crate::commands::redis::script::CALL_REPLY_TOO_LONG;
 use crate::commands::{CommandError, Counters};
+use crate::waiters::{Waiter, WaiterId, WakeOrder};
 
 /// Maximum size of the calls that the shards log for one run.
 const MAX_LOGGED_BYTES: usize = 8 << 20;
@@ -48,17 +50,12 @@ struct ShardCopies {
     /// The first shard that the running item has called, and whether it has called another one.
     first_called: Option<usize>,
     is_across: bool,
-    woken: WokenWaiters,
-}
-
-/// The waiters of the keys that an item has written.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum WokenWaiters {
-    #[default]
-    None,
-    /// All read streams, and change nothing.
-    Readers,
-    Takers,
+    /// The serial of the last item.
+    serial: usize,
+    /// For each shard.
+    wake_orders: Vec<WakeOrder>,
+    /// The shards in which awaited keys have been written since waiters were last served.
+    woken: BTreeSet<usize>,
 }
 
 struct CopiedKey {
@@ -102,7 +99,9 @@ impl<'a> ShardSource<'a> {
             max_claim_bytes: u64::MAX,
             first_called: None,
             is_across: false,
-            woken: WokenWaiters::None,
+            serial: 0,
+            wake_orders: shards.iter().map(|_| WakeOrder::default()).collect(),
+            woken: BTreeSet::new(),
         };
         Self {
             shards,
@@ -128,8 +127,9 @@ impl<'a> ShardSource<'a> {
     }
 
     /// Ends a command, script or `MULTI`.
-    pub(super) fn end_item(&self, serial: usize, id: TransactionId) -> WokenWaiters {
+    pub(super) fn end_item(&self, id: TransactionId) {
         let copies = &mut *self.copies.borrow_mut();
+        copies.serial += 1;
         let is_across = std::mem::take(&mut copies.is_across);
         copies.first_called = None;
         for (log, shard) in copies
@@ -139,9 +139,99 @@ impl<'a> ShardSource<'a> {
             .filter(|_| self.is_itemized)
         {
             let has_feeds = shard.view.authority.policies().has_feeds();
-            log.end_item(serial, (is_across && has_feeds).then_some(id));
+            log.end_item(copies.serial, (is_across && has_feeds).then_some(id), None);
         }
-        std::mem::take(&mut copies.woken)
+    }
+
+    /// Serves the waiters of the keys that the items so far have written. The request of each is a call,
+    /// and an item of its own.
+    pub(super) fn serve_waiters(&self) -> Result<(), Stop> {
+        let woken = std::mem::take(&mut self.copies.borrow_mut().woken);
+        for at in woken {
+            while let Some((id, waiter)) = self.next_waiter(at)? {
+                if waiter
+                    .used_keys()
+                    .any(|key| self.copy(key).ok() != Some(at))
+                {
+                    return Err(Stop);
+                }
+                let call = KeyCall {
+                    database: waiter.database,
+                    is_resp3: waiter.protocol == Protocol::Resp3,
+                    words: waiter.request().iter().map(<[u8]>::to_vec).collect(),
+                    ..KeyCall::default()
+                };
+                let reply = self.run(at, call, true)?.reply;
+                let copies = &mut *self.copies.borrow_mut();
+                let is_null = matches!(&reply[..], b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
+                if !is_null {
+                    let order = &mut copies.wake_orders[at];
+                    order.skip(id);
+                    if let Some((_, destination)) = waiter.moves() {
+                        order.touch(waiter.database, destination);
+                    }
+                }
+                (copies.serial, copies.logged_bytes) =
+                    (copies.serial + 1, copies.logged_bytes + reply.len());
+                copies.logs[at].end_item(copies.serial, None, (!is_null).then_some(id));
+            }
+        }
+        Ok(())
+    }
+
+    /// The next waiter of a shard whose request would not simply go on waiting.
+    fn next_waiter(&self, at: usize) -> Result<Option<(WaiterId, Arc<Waiter>)>, Stop> {
+        let (shard, copies) = (&self.shards[at], &mut *self.copies.borrow_mut());
+        let sandbox = copies.sandboxes[at].as_mut().filter(|_| self.is_itemized);
+        let (sandbox, order) = (sandbox.ok_or(Stop)?, &mut copies.wake_orders[at]);
+        let now_ms = shard.view.now_ms;
+        while let Some((id, waiter)) = order.next(&mut sandbox.keyspace, shard.waiters, now_ms) {
+            let is_copied = |key| copies.keys.contains_key(key);
+            if !waiter.is_lookout()
+                && !(waiter.used_keys().all(is_copied) && sandbox.would_wait(&waiter, now_ms))
+            {
+                return Ok(Some((id, waiter)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Makes a call in the shard with this index. It is logged unless its only effect is its reply,
+    /// and that is not `for_waiter`.
+    fn run(&self, at: usize, call: KeyCall, for_waiter: bool) -> Result<CallReply, Stop> {
+        let copies = &mut *self.copies.borrow_mut();
+        let (shard, sandbox) = (&self.shards[at], copies.sandboxes[at].as_mut().ok_or(Stop)?);
+        let (command, request) = parse_call(&call).map_err(|_| Stop)?;
+        let args = request.get(0);
+        let keys = || command.keys.indexes(args).map(|at| args.arg(at));
+        let written = keys().filter(|_| command.is_write() && !for_waiter);
+        for key in written.filter(|it| shard.waiters.is_awaited(it)) {
+            copies.wake_orders[at].touch(call.database, key);
+            copies.woken.insert(at);
+        }
+        if call.database >= sandbox.keyspace.databases() {
+            return Err(Stop);
+        }
+        let answer = sandbox.run(&call, (&command, args), shard.view.now_ms);
+        // A sandbox has a lower limit for replies than a shard.
+        let answer = answer.ok().filter(|it| !is_too_long(it)).ok_or(Stop)?;
+        let (hits, misses) = (sandbox.counters.hits.take(), sandbox.counters.misses.take());
+        // A miss has a keyspace event.
+        if !command.is_write() && !for_waiter && (misses == 0 || !self.counters.key_changes.is_on())
+        {
+            Counters::add(&self.counters.hits, hits);
+            Counters::add(&self.counters.misses, misses);
+            return Ok(answer);
+        }
+        for key in keys() {
+            copies.keys.get_mut(key).ok_or(Stop)?.is_logged = true;
+        }
+        copies.logged_bytes += request.bytes_len();
+        if copies.logged_bytes > MAX_LOGGED_BYTES {
+            return Err(Stop);
+        }
+        copies.logs[at].add(call, &answer);
+        Ok(answer)
     }
 
     /// Ends a run that counts. The shards are to remember the last time that its scripts have read.
@@ -215,40 +305,11 @@ impl CallSource for ShardSource<'_> {
 
     fn call(&self, group: GroupId, call: KeyCall) -> Result<CallReply, Stop> {
         let at = self.shards.iter().position(|it| it.group() == group);
-        let (at, copies) = (at.ok_or(Stop)?, &mut *self.copies.borrow_mut());
-        copies.is_across |= *copies.first_called.get_or_insert(at) != at;
-        let (shard, sandbox) = (&self.shards[at], copies.sandboxes[at].as_mut().ok_or(Stop)?);
-        let (command, request) = parse_call(&call).map_err(|_| Stop)?;
-        let args = request.get(0);
-        let keys = || command.keys.indexes(args).map(|at| args.arg(at));
-        for key in keys().filter(|it| command.is_write() && shard.waiters.is_awaited(it)) {
-            copies.woken = copies.woken.max(match shard.waiters.has_only_readers(key) {
-                true => WokenWaiters::Readers,
-                false => WokenWaiters::Takers,
-            });
-        }
-        if call.database >= sandbox.keyspace.databases() {
-            return Err(Stop);
-        }
-        let answer = sandbox.run(&call, (&command, args), shard.view.now_ms);
-        // A sandbox has a lower limit for replies than a shard.
-        let answer = answer.ok().filter(|it| !is_too_long(it)).ok_or(Stop)?;
-        let (hits, misses) = (sandbox.counters.hits.take(), sandbox.counters.misses.take());
-        // A miss has a keyspace event.
-        if !command.is_write() && (misses == 0 || !self.counters.key_changes.is_on()) {
-            Counters::add(&self.counters.hits, hits);
-            Counters::add(&self.counters.misses, misses);
-            return Ok(answer);
-        }
-        for key in keys() {
-            copies.keys.get_mut(key).ok_or(Stop)?.is_logged = true;
-        }
-        copies.logged_bytes += request.bytes_len();
-        if copies.logged_bytes > MAX_LOGGED_BYTES {
-            return Err(Stop);
-        }
-        copies.logs[at].add(call, &answer);
-        Ok(answer)
+        let (at, mut copies) = (at.ok_or(Stop)?, self.copies.borrow_mut());
+        let is_elsewhere = *copies.first_called.get_or_insert(at) != at;
+        copies.is_across |= is_elsewhere;
+        drop(copies);
+        self.run(at, call, false)
     }
 
     fn needs_values(&self, _: &[&[u8]]) -> Stop {

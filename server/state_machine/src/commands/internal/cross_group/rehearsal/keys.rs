@@ -81,7 +81,7 @@ impl KeyMeasure {
 }
 
 impl Rehearsal {
-    /// Looks at the groups and keys of the plan. A large key must be called even if no step uses it.
+    /// Looks at the groups and keys of the plan. A large or awaited key must be called even if no step uses it.
     pub(super) fn meet_planned(&mut self, steps: &[PartStep<'_>], local: &dyn LocalGroups) {
         for &group in self.setup.census.iter().chain([&self.setup.decider]) {
             let known = self.groups.entry(group).or_default();
@@ -97,7 +97,7 @@ impl Rehearsal {
             .homes
             .keys()
             .filter(|it| self.setup.large.contains(*it));
-        for key in Vec::from_iter(large.cloned()) {
+        for key in Vec::from_iter(large.chain(&self.setup.awaited).cloned()) {
             self.meet(&key, local);
         }
     }
@@ -199,7 +199,9 @@ impl Rehearsal {
                 && (measure.bytes <= CHEAP_VALUE_BYTES || self.setup.has_met_move)
                 && self.cheap_bytes + measure.bytes <= MAX_CHEAP_BYTES;
             self.cheap_bytes += if is_cheap { measure.bytes } else { 0 };
-            known.is_called |= measure.is_large || *small_bytes > MAX_SMALL_BYTES && !is_cheap;
+            known.is_called |= measure.is_large
+                || self.setup.awaited.contains(key)
+                || *small_bytes > MAX_SMALL_BYTES && !is_cheap;
         } else if measure.is_large {
             self.whole.insert(key.into());
         }

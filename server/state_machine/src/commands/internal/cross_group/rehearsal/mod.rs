@@ -116,6 +116,8 @@ pub struct RehearsalSetup {
     pub open_prefixes: Vec<Key>,
     /// Keys that were large recently.
     pub large: BTreeSet<Key>,
+    /// Keys that are called whatever their size, because they may have waiters.
+    pub awaited: BTreeSet<Key>,
     /// Encoded verdicts that their participants may not have applied yet.
     pub verdicts: Vec<(GroupId, TransactionId, Vec<u8>)>,
 }

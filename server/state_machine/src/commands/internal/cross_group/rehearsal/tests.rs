@@ -88,6 +88,7 @@ impl TwoGroups {
             callable: None,
             census: Vec::new(),
             open_prefixes: Vec::new(),
+            awaited: BTreeSet::new(),
             large: BTreeSet::new(),
             verdicts,
         });

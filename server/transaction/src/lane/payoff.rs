@@ -1,11 +1,11 @@
-//! [`Payoff`]: makes a wait or an attempt rare that was meant to save work, and has not.
+//! [`Payoff`]: makes a wait rare that was meant to save work, and has not.
 
 /// Maximum number of waits that are skipped after one that has not paid.
 const MAX_SKIPS: u32 = 63;
 
 /// Skips ever more tries while they fail.
 #[derive(Default)]
-pub struct Payoff {
+pub(super) struct Payoff {
     skips_left: u32,
     /// What `skips_left` becomes if the next wait does not pay.
     next_skips: u32,
@@ -13,14 +13,14 @@ pub struct Payoff {
 
 impl Payoff {
     /// Whether to wait this time.
-    pub fn is_worth_trying(&mut self) -> bool {
+    pub(super) fn is_worth_trying(&mut self) -> bool {
         let is_due = self.skips_left == 0;
         self.skips_left = self.skips_left.saturating_sub(1);
         is_due
     }
 
     /// Notes the result of a wait.
-    pub fn note(&mut self, has_paid: bool) {
+    pub(super) fn note(&mut self, has_paid: bool) {
         if has_paid {
             self.next_skips /= 2;
         } else {
