@@ -212,6 +212,50 @@ fn values_on_disk_keep_them_in_joint_commits() {
 }
 
 #[test]
+fn pages_and_cold_values_that_no_request_names_keep_them_in_joint_commits() {
+    let arguments = ["--notify-keyspace-events", "El", "--spill-above", "1"];
+    let (server, tags) = start(&unsynced_shards().args(arguments));
+    let [client, subscriber] = &mut [server.lines(), server.lines()];
+    client.run_all(&["PREFIX SET item: STORE disk"]);
+    let [queue, done] = [0, 1].map(|at| format!("item:{}list", tags[at]));
+    let (jobs, padding) = (ITEMS * PIPELINES, "x".repeat(1000));
+    let job = |at: usize| format!("item:{}{at}{padding}", tags[at % 2]);
+    let adds = (0..jobs).map(|at| format!("RPUSH {queue} {0}\nSET {0} {at}{padding}", job(at)));
+    run(client, &Vec::from_iter(adds));
+    let mut figure = |name| client.info("tier", name).parse::<usize>().unwrap();
+    let is_spilled = || figure("tier_values") >= jobs && figure("tier_pages") > 0;
+    wait_until("the values are on disk", is_spilled).unwrap();
+    subscriber.call("SUBSCRIBE __keyevent@0__:lpop __keyevent@0__:rpush");
+    subscriber.read();
+    let script = "return r('rpush', KEYS[2], #r('get', r('lpop', KEYS[1])))";
+    let (script, before) = (load(client, script, [&queue, &done]), joint_commits(client));
+    for pipeline in 0..PIPELINES {
+        let item = match pipeline % 2 {
+            0 => script.clone(),
+            _ => format!("MULTI\nLPOP {queue}\nRPUSH {done} 0\nEXEC"),
+        };
+        run(client, &vec![item; ITEMS]);
+        // The shards of one item have no order.
+        for _ in 0..ITEMS {
+            let events = BTreeSet::from([(); 2].map(|()| subscriber.read()));
+            assert_eq!(events.len(), 2, "{events:?}");
+        }
+    }
+    // A stall of the machine cancels a round.
+    let two_phases = client.info("transactions", "transaction_rehearsals");
+    assert!(
+        two_phases.parse::<usize>().unwrap() < 2 * ITEMS,
+        "{two_phases}"
+    );
+    assert!((1..3 * ITEMS as u64).contains(&(joint_commits(client) - before)));
+    assert_eq!(
+        client.call(&format!("LRANGE {done} 9 10")),
+        "*2|$4|1001|$4|1002"
+    );
+    assert_eq!(client.call(&format!("LLEN {done}")), format!(":{jobs}"));
+}
+
+#[test]
 fn only_a_command_on_whole_values_leaves_the_joint_commits_of_its_pipeline() {
     let (server, tags) = start(&unsynced_shards().args(["--notify-keyspace-events", "E$"]));
     let [client, subscriber] = &mut [server.lines(), server.lines()];

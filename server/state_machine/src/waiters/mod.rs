@@ -117,7 +117,13 @@ impl Waiters {
 
     /// Whether a key has a waiter, in any database.
     pub(crate) fn is_awaited(&self, key: &[u8]) -> bool {
-        self.queues.values().any(|it| it.contains_key(key))
+        self.awaiting_databases(key).next().is_some()
+    }
+
+    /// Returns the databases in which a key has a waiter.
+    pub(crate) fn awaiting_databases(&self, key: &[u8]) -> impl Iterator<Item = usize> {
+        let awaiting = self.queues.iter().filter(|it| it.1.contains_key(key));
+        awaiting.map(|it| *it.0)
     }
 
     /// Whether all waiters of a key read a stream without a consumer group, and so change nothing.

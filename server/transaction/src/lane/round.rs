@@ -9,6 +9,7 @@ use bailiwick_group::proposal::Proposal;
 use super::NodeAccess;
 use super::submission::{JointWork, Report, Submission};
 use crate::joint::{Round, RoundWork, steps};
+use crate::optimization::Optimization;
 use crate::waits::unless;
 
 /// Time after which a round no longer keeps the lanes waiting.
@@ -19,7 +20,22 @@ const LONGEST_ROUND: Duration = Duration::from_millis(100);
 pub(super) async fn commit(node: &impl NodeAccess, batch: &mut Vec<Submission>) {
     let shows_order = node.shows_order();
     let taken = Vec::from_iter(batch.extract_if(.., |it| !matches!(it.joint, JointWork::None)));
-    batch.extend(run(node, taken, shows_order).await);
+    let has_shares = matches!(
+        taken.first(),
+        Some(Submission {
+            joint: JointWork::Shares(_),
+            ..
+        })
+    );
+    let mut refused = run(node, taken, shows_order).await;
+    if has_shares && shows_order && node.uses(Optimization::JointSteps) {
+        // A share of a MULTI must not need the disk, whereas central steps read it before they count.
+        refused
+            .iter_mut()
+            .for_each(|it| it.joint = JointWork::Steps);
+        refused = run(node, refused, shows_order).await;
+    }
+    batch.append(&mut refused);
     if shows_order {
         // Two phases would show the items group by group, so pipelines run piece by piece instead.
         for pipeline in batch.extract_if(.., |it| it.fit.items > 1) {

@@ -5,9 +5,12 @@ use bailiwick_authority::cluster_table::ClusterTable;
 use bailiwick_authority::transactions::{CallReply, KeyCall, TimePin};
 use bailiwick_frame::Args;
 use bailiwick_ids::{GroupId, Level};
-use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, NewValue, Stamp, TimeShift};
+use bailiwick_keyspace::{
+    AccessClock, Entry, Expiry, Keyspace, NewValue, PageNeeds, Stamp, TimeShift, catch_damage,
+};
 
 use super::calls::{REHEARSAL_BYTES, run_call, run_like, with_pin};
+use crate::commands::pages::{damage_refusal, hold_for_write};
 use crate::commands::{
     Command, CommandError, Counters, ReadContext, ScriptInput, Scripts, WriteContext,
     lookup_logged, would_wait,
@@ -87,16 +90,26 @@ impl Sandbox {
         with_pin(ctx, pin, |ctx| run_call(ctx, call))
     }
 
-    /// Like [`Sandbox::call`] without a pin, for a call that is parsed.
+    /// Like [`Sandbox::call`] without a pin, for a call that is parsed. Also returns the pages that it
+    /// has needed, which stay in memory while they are held. Blocks.
     pub(super) fn run(
         &mut self,
         call: &KeyCall,
         (command, args): (&Command, Args<'_>),
         now_ms: i64,
-    ) -> Result<CallReply, CommandError> {
+    ) -> Result<(CallReply, Vec<PageNeeds>), CommandError> {
         self.allow_for(args.iter());
         let input = INPUT;
-        run_like(&mut self.context(now_ms, None, &input), call, command, args)
+        let ctx = &mut WriteContext {
+            database: call.database,
+            random: call.seed,
+            ..self.context(now_ms, None, &input)
+        };
+        let held = hold_for_write(ctx, command, args);
+        let run =
+            held.and_then(|held| Ok((catch_damage(|| run_like(ctx, call, command, args))?, held)));
+        let (answer, held) = run.map_err(|error| damage_refusal(&error))?;
+        Ok((answer?, held))
     }
 
     /// Whether a waiter, all of whose keys are here, would find nothing and change nothing.

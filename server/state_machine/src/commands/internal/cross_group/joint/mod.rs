@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bailiwick_authority::transactions::{GroupTime, Key, PartCalls, TransactionId};
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_ids::Level;
-use bailiwick_keyspace::AccessClock;
+use bailiwick_keyspace::{AccessClock, PageNeeds};
 
 pub(super) use logged_calls::apply_calls;
 pub(crate) use logged_calls::visit_logged_calls;
@@ -84,6 +84,8 @@ pub struct JointResult {
     ends: Vec<usize>,
     /// One for each shard, in their order.
     pub shares: Vec<ShardCalls>,
+    /// Keeps the pages of their calls in memory, so that no shard can meet damage after its vote.
+    _held: Vec<PageNeeds>,
     pub denied: DeniedCalls,
     /// See [`JointSteps::itemizes_calls`].
     pub shown: Vec<ShownCall>,
@@ -179,6 +181,7 @@ impl JointSteps {
             replies,
             ends,
             shares: source.take_shares(last),
+            _held: source.take_held(),
             shown: calls.take_shown(if self.itemizes_calls { 0 } else { usize::MAX }),
             script_reads: calls.script_reads(),
             denied: calls.end(),

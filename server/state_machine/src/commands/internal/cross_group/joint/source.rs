@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bailiwick_authority::transactions::{CallReply, Key, KeyCall, TimeFloor, TransactionId};
 use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_ids::{Feature, GroupId};
-use bailiwick_keyspace::{Entry, Keyspace, NewValue};
+use bailiwick_keyspace::{Entry, Keyspace, NewValue, PageNeeds};
 
 use super::logged_calls::CallLog;
 use super::{ShardCalls, WaitingShard};
@@ -25,6 +25,8 @@ use crate::waiters::{Waiter, WaiterId, WakeOrder};
 
 /// Maximum size of the calls that the shards log for one run.
 const MAX_LOGGED_BYTES: usize = 8 << 20;
+/// Maximum size of the cold values and pages that one run reads, since the shards wait for that.
+const MAX_READ_BYTES: usize = 16 << 20;
 
 pub(super) struct ShardSource<'a> {
     shards: &'a [WaitingShard<'a>],
@@ -45,6 +47,9 @@ struct ShardCopies {
     sandboxes: Vec<Option<Box<Sandbox>>>,
     logs: Vec<CallLog>,
     logged_bytes: usize,
+    /// The pages of the logged calls.
+    held: Vec<PageNeeds>,
+    read_bytes: usize,
     /// What all calls together may claim, by the tightest quota of their keys.
     max_claim_bytes: u64,
     /// The first shard that the running item has called, and whether it has called another one.
@@ -96,6 +101,8 @@ impl<'a> ShardSource<'a> {
             sandboxes: shards.iter().map(|_| None).collect(),
             logs: shards.iter().map(|_| CallLog::default()).collect(),
             logged_bytes: 0,
+            held: Vec::new(),
+            read_bytes: 0,
             max_claim_bytes: u64::MAX,
             first_called: None,
             is_across: false,
@@ -205,16 +212,19 @@ impl<'a> ShardSource<'a> {
         let args = request.get(0);
         let keys = || command.keys.indexes(args).map(|at| args.arg(at));
         let written = keys().filter(|_| command.is_write() && !for_waiter);
-        for key in written.filter(|it| shard.waiters.is_awaited(it)) {
-            copies.wake_orders[at].touch(call.database, key);
-            copies.woken.insert(at);
+        for key in written {
+            // MOVE and COPY write in another database than that of the call.
+            for database in shard.waiters.awaiting_databases(key) {
+                copies.wake_orders[at].touch(database, key);
+                copies.woken.insert(at);
+            }
         }
         if call.database >= sandbox.keyspace.databases() {
             return Err(Stop);
         }
         let answer = sandbox.run(&call, (&command, args), shard.view.now_ms);
         // A sandbox has a lower limit for replies than a shard.
-        let answer = answer.ok().filter(|it| !is_too_long(it)).ok_or(Stop)?;
+        let (answer, mut held) = answer.ok().filter(|it| !is_too_long(&it.0)).ok_or(Stop)?;
         let (hits, misses) = (sandbox.counters.hits.take(), sandbox.counters.misses.take());
         // A miss has a keyspace event.
         if !command.is_write() && !for_waiter && (misses == 0 || !self.counters.key_changes.is_on())
@@ -227,11 +237,19 @@ impl<'a> ShardSource<'a> {
             copies.keys.get_mut(key).ok_or(Stop)?.is_logged = true;
         }
         copies.logged_bytes += request.bytes_len();
-        if copies.logged_bytes > MAX_LOGGED_BYTES {
+        held.retain(|it| it.bytes() > 0);
+        copies.read_bytes += held.iter().map(PageNeeds::bytes).sum::<usize>();
+        if copies.logged_bytes > MAX_LOGGED_BYTES || copies.read_bytes > MAX_READ_BYTES {
             return Err(Stop);
         }
+        copies.held.append(&mut held);
         copies.logs[at].add(call, &answer);
         Ok(answer)
+    }
+
+    /// The pages that the shards are going to need.
+    pub(super) fn take_held(&self) -> Vec<PageNeeds> {
+        std::mem::take(&mut self.copies.borrow_mut().held)
     }
 
     /// Ends a run that counts. The shards are to remember the last time that its scripts have read.
@@ -278,7 +296,9 @@ impl<'a> ShardSource<'a> {
             copies.max_claim_bytes = copies.max_claim_bytes.min(bytes);
         }
         for (database, entry) in shard.entries(key) {
-            if !entry.is_in_memory() {
+            let unread = entry.cold_value().filter(|it| !it.is_loaded());
+            copies.read_bytes += unread.map_or(0, |it| it.locator().bytes as usize);
+            if copies.read_bytes > MAX_READ_BYTES || entry.load().is_err() {
                 return Err(Stop);
             }
             let value = NewValue::Same(entry);
