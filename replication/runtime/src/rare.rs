@@ -71,6 +71,7 @@ pub const MARKS: &[&str] = &[
     "transaction-met-lock",
     "transaction-met-move",
     "upgrade-finished",
+    "waiter-awaits-verdict",
     "waiters-forsaken",
 ];
 

@@ -207,23 +207,43 @@ fn shards_serve_as_one_group_does() {
 
 #[test]
 fn a_client_that_stops_waiting_during_a_commit_loses_no_element() {
-    for is_aborted in [false, true] {
+    #[derive(PartialEq)]
+    enum Ending {
+        Unblocked,
+        Aborted,
+        Shutdown,
+    }
+    for ending in [Ending::Unblocked, Ending::Aborted, Ending::Shutdown] {
         let mut world = three_regions();
         world.cluster.lines(1).await_reply("DEL us:queue", ":0");
         let begin = |node| Blocked::begin(|| world.cluster.lines(node), "BLPOP us:queue 0");
         let mut blocked = [2, 1].map(begin);
         let pushes = ["MULTI\nRPUSH us:queue job\nINCR ap:pushed\nEXEC"; 2].join("\n");
         let _producer = reset_and_lock_for_ap(&world, &[2], "DEL us:a ap:a", &pushes);
-        blocked.iter_mut().for_each(Blocked::unblock);
-        if is_aborted {
+        blocked[0].unblock();
+        if ending == Ending::Shutdown {
+            blocked[1].admin.send("SHUTDOWN");
+            blocked[1].admin.read_to_end();
+        } else {
+            blocked[1].unblock();
+        }
+        if ending == Ending::Aborted {
             world.cluster.kill(3).unwrap();
             world.cluster.restart(3).unwrap();
         }
         world.cluster.relay().heal();
-        let replies = blocked.map(|mut it| it.client.read());
-        let served = replies.iter().filter(|it| *it != "*-1").inspect(|it| {
-            assert_eq!(*it, "*2|$8|us:queue|$3|job");
-        });
+        let [mut member, mut other] = blocked.map(|it| it.client);
+        let replies = [
+            member.read(),
+            match ending {
+                Ending::Shutdown => other.read_to_end().trim_end().replace("\r\n", "|"),
+                _ => other.read(),
+            },
+        ];
+        let served = replies
+            .iter()
+            .filter(|it| !["*-1", ""].contains(&it.as_str()));
+        let served = served.inspect(|it| assert_eq!(*it, "*2|$8|us:queue|$3|job"));
         let unserved = "EVAL \"return (redis.call('GET', KEYS[1]) or 0) - redis.call('LLEN', KEYS[2])\" \
             2 ap:pushed us:queue";
         let taken = world

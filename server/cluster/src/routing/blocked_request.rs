@@ -33,6 +33,7 @@ use bailiwick_group::group::standby::StandbyPlace;
 use bailiwick_group::group::wakeups::{LOOK_AGAIN, WakeReason, Wakeup};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::{
     Blocked, CommandRef, Flag, Handler, Unblocked, wants_only_new,
 };
@@ -178,6 +179,8 @@ pub struct BlockedRequest {
     /// True if a message that contained the reply may have been lost.
     is_doubtful: bool,
     is_settled: bool,
+    /// True once it has waited for the verdict of a transaction for as long as it may.
+    is_verdict_overdue: bool,
     /// Number of times the request was made.
     asks: u32,
     doing: WaitOperation,
@@ -212,6 +215,7 @@ impl BlockedRequest {
             was_asked: false,
             is_doubtful: false,
             is_settled: false,
+            is_verdict_overdue: false,
             asks: 0,
             doing: WaitOperation::Asking,
             refusal: String::new(),
@@ -347,15 +351,11 @@ impl BlockedRequest {
 
     /// Handles an event that the request was waiting for.
     pub fn happened(&mut self, event: WaitEvent, context: &impl BlockingContext) -> WaitStep {
-        if let WaitOperation::CatchingUp { otherwise } | WaitOperation::Promised { otherwise } =
-            self.doing
-        {
-            self.is_settled |= matches!(
-                event,
-                WaitEvent::Woken(WakeReason::Done(_) | WakeReason::Again)
-            );
+        if let WaitOperation::Promised { otherwise } = self.doing {
+            return self.await_verdict(event, otherwise);
+        }
+        if let WaitOperation::CatchingUp { otherwise } = self.doing {
             return match event {
-                WaitEvent::Woken(WakeReason::Look) if !self.is_settled => self.leave(otherwise),
                 WaitEvent::Woken(WakeReason::Done(reply)) => WaitStep::Reply(reply.to_vec()),
                 WaitEvent::Woken(WakeReason::Again) => self.not_served(otherwise),
                 WaitEvent::Woken(WakeReason::Lost) | WaitEvent::TimeOut => self.uncertain(),
@@ -385,6 +385,29 @@ impl BlockedRequest {
                 self.leave(FallbackReply::Refused)
             }
             WaitEvent::Shutdown => self.leave(FallbackReply::Nothing),
+        }
+    }
+
+    /// Handles an event for a waiter that ends with a verdict. Even a shutdown has to wait for that, or
+    /// the element could go to nobody.
+    fn await_verdict(&mut self, event: WaitEvent, otherwise: FallbackReply) -> WaitStep {
+        match event {
+            WaitEvent::Woken(WakeReason::Done(reply)) => {
+                self.is_settled = true;
+                WaitStep::Reply(reply.into())
+            }
+            WaitEvent::Woken(WakeReason::Again) => {
+                self.is_settled = true;
+                self.not_served(otherwise)
+            }
+            WaitEvent::Woken(WakeReason::Lost) => self.uncertain(),
+            WaitEvent::Woken(WakeReason::Look) => self.leave(otherwise),
+            // The notice of a kept reply may have been lost.
+            WaitEvent::TimeOut => {
+                self.is_verdict_overdue = true;
+                self.leave(otherwise)
+            }
+            _ => WaitStep::AwaitLog,
         }
     }
 
@@ -500,14 +523,15 @@ impl BlockedRequest {
             FallbackReply::Nothing => WaitStep::Close,
             _ => self.uncertain(),
         };
-        if is_unanswered(reply) {
+        let unblocked = Unblocked::of_reply(reply);
+        if is_unanswered(reply) || unblocked == Unblocked::Promised && self.is_verdict_overdue {
             return match self.wakeup.take() {
                 Some(done @ WakeReason::Done(_)) => self.happened(WaitEvent::Woken(done), context),
                 _ => nobody_knows,
             };
         }
-        let unblocked = Unblocked::of_reply(reply);
         if unblocked == Unblocked::Promised {
+            rare::mark("waiter-awaits-verdict");
             if !self.is_kept && context.takes_part(self.group) {
                 self.wakeup.waits_in(Some(self.group));
             }

@@ -157,14 +157,15 @@ impl Waiting {
     pub(super) async fn await_log(&mut self) -> WaitStep {
         let timeout_ms = self.worker.node.settings.load().request_timeout_ms;
         let deadline = Instant::now() + Duration::from_millis(timeout_ms);
-        let mut orders = self.worker.node.shutdown_orders();
+        let (mut orders, mut is_told) = (self.worker.node.shutdown_orders(), false);
         loop {
             let event = tokio::select! {
                 biased;
                 reason = self.wakeup().woken() => WaitEvent::Woken(reason),
-                _ = orders.wait_for(|order| *order != Shutdown::No) => WaitEvent::Shutdown,
+                _ = orders.wait_for(|order| *order != Shutdown::No), if !is_told => WaitEvent::Shutdown,
                 () = tokio::time::sleep_until(deadline) => WaitEvent::TimeOut,
             };
+            is_told |= event == WaitEvent::Shutdown;
             let step = self.happened(event);
             if !matches!(step, WaitStep::AwaitLog) {
                 return step;

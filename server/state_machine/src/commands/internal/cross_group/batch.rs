@@ -12,6 +12,7 @@ use super::late_waiters::observed_keys;
 use super::pages::has_steps;
 use super::part::ParsedPart;
 use super::scratch::{PartWrites, write_step};
+use super::waking::may_have_waiters;
 use crate::commands::internal::feeds::{self, NewStates};
 use crate::commands::internal::limits;
 use crate::commands::{Command, CommandError, WriteContext};
@@ -32,6 +33,7 @@ pub(crate) fn visit_batch_steps(
     if CrossGroupStep::of(command) == Some(CrossGroupStep::Decide)
         && let Ok(part) = ParsedPart::parse(args, keyspace, Level::CURRENT)
         && part.is_self_contained_batch()
+        && !may_have_waiters(keyspace, &part)
     {
         for step in &part.steps {
             visit(step.database, &step.command, step.args);

@@ -89,11 +89,11 @@ impl<'a> Scratch<'a> {
     ) -> Result<Self, CommandError> {
         ctx.counters.damage.check(|| {
             let overwritten = part.overwritten_keys();
-            let is_needed = |key: &&[u8]| !waiters.is_empty() || !overwritten.contains(key);
+            let is_needed = |key: &&[u8]| waiters.uses(key) || !overwritten.contains(key);
             let keys = own.iter().filter(is_needed);
             (part.entries(keys, ctx.keyspace, ctx.now_ms)).try_for_each(|(_, entry)| entry.load())
         })?;
-        let mut scratch = Self::with_keys(part, own, !waiters.is_empty(), ctx)?;
+        let mut scratch = Self::with_keys(part, own, waiters, ctx)?;
         scratch.served = (!waiters.is_empty()).then(|| waiters.begin(part, &mut scratch.keyspace));
         Ok(scratch)
     }
@@ -104,18 +104,18 @@ impl<'a> Scratch<'a> {
         own: Args<'a>,
         ctx: &ReadContext<'_>,
     ) -> Result<Self, CommandError> {
-        Self::with_keys(part, own, false, ctx)
+        Self::with_keys(part, own, &PartWaiters::default(), ctx)
     }
 
     fn with_keys(
         part: &'a ParsedPart<'a>,
         own: Args<'a>,
-        has_waiters: bool,
+        waiters: &PartWaiters,
         ctx: &ReadContext<'_>,
     ) -> Result<Self, CommandError> {
         let (from, loans) = (ctx.keyspace, &part.head.loans);
         // Rehearsed steps never run in place, and the marks do not know what waiters write.
-        let marks = (part.head.batch).filter(|_| part.rehearsed().is_none() && !has_waiters);
+        let marks = (part.head.batch).filter(|_| part.rehearsed().is_none() && waiters.is_empty());
         let marks = marks.unwrap_or_default().keys;
         let is_copied = |at: &usize| marks.get(*at).is_none_or(|it| it & BatchMarks::COPIED != 0);
         let copied = Vec::from_iter((0..own.len()).filter(is_copied).map(|at| own.arg(at)));
@@ -153,7 +153,9 @@ impl<'a> Scratch<'a> {
             from.prefetch(keys.iter().map(|key| (part.databases.start, *key)));
             for (database, entry) in part.entries(keys.iter().copied(), from, ctx.now_ms) {
                 let value = match entry.cold_value() {
-                    Some(cold) if !has_waiters && overwritten.contains(entry.key()) => {
+                    Some(cold)
+                        if overwritten.contains(entry.key()) && !waiters.uses(entry.key()) =>
+                    {
                         NewValue::Object(Object::Cold(cold.clone()))
                     }
                     _ => NewValue::Same(entry),

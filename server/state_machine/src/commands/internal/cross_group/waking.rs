@@ -22,8 +22,8 @@ use crate::commands::reply_end::end_reply;
 use crate::commands::{CommandError, ScriptInput, WriteContext, lookup_logged, run_waiting};
 use crate::waiters::{Waiter, WaiterId, WakeOrder};
 
-/// Maximum number of waiters whose keys a part gathers.
-const MAX_WAITERS: usize = 10_000;
+/// Maximum number of keys that the requests of a part's waiters name, with repetitions.
+const MAX_MENTIONS: usize = 50_000;
 /// Maximum size of the replies to all waiters of a part.
 const MAX_REPLY_BYTES: usize = 16 << 20;
 
@@ -47,14 +47,19 @@ pub(super) struct ServedWaiters {
     pub(super) unserved: BTreeSet<Key>,
 }
 
-/// The awaited keys of a part that a pipeline may use.
-fn pipelined_keys<'a>(ctx: &WriteContext<'_>, part: &ParsedPart<'a>) -> Vec<&'a [u8]> {
-    let has_waiters = ctx.level.has(Feature::WAITERS_IN_BATCHES) && !ctx.waiters.is_empty();
-    let marks = part.head.batch.filter(|_| has_waiters).unwrap_or_default();
-    (part.keys.iter().zip(marks.keys))
-        .filter(|(key, mark)| *mark & BatchMarks::UNPIPELINED == 0 && ctx.waiters.is_awaited(key))
+/// The keys of a part that a pipeline may use, and that are awaited in one of its databases.
+fn pipelined_keys<'a>(keyspace: &Keyspace, part: &ParsedPart<'a>) -> Vec<&'a [u8]> {
+    let marks = part.head.batch.filter(|_| !keyspace.awaited.is_empty());
+    let is_awaited = |key| (part.databases.clone()).any(|it| keyspace.awaited.contains(it, key));
+    (part.keys.iter().zip(marks.unwrap_or_default().keys))
+        .filter(|(key, mark)| *mark & BatchMarks::UNPIPELINED == 0 && is_awaited(key))
         .map(|(key, _)| key)
         .collect()
+}
+
+/// Whether a part would serve waiters between its items, if it ran now.
+pub(super) fn may_have_waiters(keyspace: &Keyspace, part: &ParsedPart<'_>) -> bool {
+    !pipelined_keys(keyspace, part).is_empty()
 }
 
 impl PartWaiters {
@@ -67,29 +72,37 @@ impl PartWaiters {
         part: &ParsedPart<'a>,
         takes_locks: bool,
     ) -> Result<Self, PartReport<'a>> {
-        let (mut gathered, pipelined) = (Self::default(), pipelined_keys(ctx, part));
-        if pipelined.is_empty() {
+        let (mut gathered, pipelined) = (Self::default(), pipelined_keys(ctx.keyspace, part));
+        if pipelined.is_empty() || ctx.level.lacks(Feature::WAITERS_IN_BATCHES) {
             return Ok(gathered);
         }
         let (authority, named) = (
             &*ctx.authority,
             HashSet::<&[u8]>::from_iter(part.keys.iter()),
         );
-        let is_available = |key: &[u8]| {
-            let conflict =
-                || (authority.transactions).conflict(once(key), part.head.priority, takes_locks);
-            named.contains(key) || authority.place(key) == Place::Here && conflict().is_none()
+        let (transactions, priority) = (&authority.transactions, part.head.priority);
+        let is_away = |key: &[u8]| authority.place(key) != Place::Here;
+        let is_unavailable = |key: &&[u8]| {
+            let conflict = || transactions.conflict(once(*key), priority, takes_locks);
+            !named.contains(key) && (is_away(key) || conflict().is_some())
         };
-        let (mut keys, mut unvisited, mut count) = (BTreeSet::new(), pipelined.clone(), 0);
+        let (mut keys, mut unvisited) = (BTreeSet::new(), pipelined.clone());
         let mut visited = HashSet::<&[u8]>::from_iter(pipelined.iter().copied());
+        let (mut met, mut mentions) = (BTreeSet::new(), 0);
         while let Some(key) = unvisited.pop() {
             let ids = (part.databases.clone()).flat_map(|it| ctx.waiters.ids_of_key(it, key));
+            let ids = ids.filter(|id| met.insert(*id));
             for (id, waiter) in ids.filter_map(|id| Some((id, ctx.waiters.get(id)?))) {
-                count += 1;
-                if count > MAX_WAITERS {
+                mentions += waiter.used_keys().count();
+                let unavailable = Vec::from_iter(waiter.used_keys().filter(is_unavailable));
+                let is_blocked = |key: &&[u8]| is_away(key) || transactions.is_locked(key);
+                if mentions > MAX_MENTIONS {
                     return Err(PartReport::Excluded(pipelined));
-                } else if waiter.is_lookout() || !waiter.used_keys().all(is_available) {
+                } else if waiter.is_lookout() || unavailable.iter().any(is_blocked) {
                     gathered.passed_over.push(id);
+                } else if !unavailable.is_empty() {
+                    // Only transactions have to keep away from that key, so the waiter is due.
+                    return Err(PartReport::Conflict(pipelined[0]));
                 } else {
                     keys.extend(waiter.used_keys());
                     unvisited.extend(waiter.used_keys().filter(|it| visited.insert(*it)));
@@ -115,6 +128,11 @@ impl PartWaiters {
     /// Whether the part serves none.
     pub(super) fn is_empty(&self) -> bool {
         self.keys.is_empty()
+    }
+
+    /// Whether one of them may use the key.
+    pub(super) fn uses(&self, key: &[u8]) -> bool {
+        self.keys.contains(key)
     }
 
     /// These keys, and the added ones. `None` if there are no added ones.

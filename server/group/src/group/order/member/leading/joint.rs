@@ -47,6 +47,9 @@ impl Member {
             && self.has_disk_room()
             && self.shared.suits_rounds()
             && !self.is_loading()
+            // These would precede the calls, and remove waiters that the steps have served.
+            && self.roll_calls.removals.is_empty()
+            && self.forsake_commands().is_empty()
             && self.time.next_offset().is_none()
             && !self.tier_waits.holds_entries()
             && !self.waits_for_spilling(now)
