@@ -48,6 +48,7 @@ const START_MS: i64 = 1_700_000_000_000;
 
 /// Groups that execute at once, and serve whatever they are asked for.
 struct InstantGroups {
+    level: Level,
     directory: Directory,
     states: RefCell<Vec<State>>,
     /// The time, in round trips between regions.
@@ -102,9 +103,13 @@ impl LocalGroups for NearReplicas<'_> {
     }
 }
 
-fn execute(state: &mut State, time_ms: i64, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> Vec<u8> {
+fn execute(
+    state: &mut State,
+    (level, time_ms): (Level, i64),
+    fill: impl FnOnce(&mut ProposalWriter<'_>),
+) -> Vec<u8> {
     let head = EntryHead {
-        level: Level::CURRENT,
+        level,
         time_ms,
         seed: 1,
     };
@@ -139,6 +144,10 @@ fn run_batch<G: GroupAccess>(groups: &G, proposals: &mut [Box<Proposal>]) -> Con
 
 impl InstantGroups {
     fn new() -> Self {
+        Self::at(Level::CURRENT)
+    }
+
+    fn at(level: Level) -> Self {
         let root = GroupRecord {
             id: ROOT_GROUP,
             name: "root".to_owned(),
@@ -154,10 +163,13 @@ impl InstantGroups {
         for (group, (prefix, _)) in (1..).zip(PLACES) {
             directory.learn_prefix(prefix.as_bytes(), 1, Some(GroupId(group)));
             let mut state = State::empty();
-            execute(&mut state, 0, |entry| entry.genesis(1, 9, ROOT_GROUP));
+            execute(&mut state, (level, 0), |entry| {
+                entry.genesis(1, 9, ROOT_GROUP)
+            });
             states.push(state);
         }
         Self {
+            level,
             directory,
             states: RefCell::new(states),
             now: Rc::default(),
@@ -237,7 +249,9 @@ impl GroupAccess for InstantGroups {
         let times_ms = self.times_ms.get().map(|it| it + self.delay_ms);
         self.times_ms.set(times_ms);
         let state = &mut self.states.borrow_mut()[at];
-        let replies = execute(state, times_ms[at], |entry| entry.command(0, words.get(0)));
+        let replies = execute(state, (self.level, times_ms[at]), |entry| {
+            entry.command(0, words.get(0))
+        });
         let sent: usize = words.get(0).iter().map(<[u8]>::len).sum();
         self.bytes.set(self.bytes.get() + sent + replies.len());
         let now = self.now.clone();
@@ -252,7 +266,7 @@ impl GroupAccess for InstantGroups {
     }
 
     fn level(&self) -> Level {
-        Level::CURRENT
+        self.level
     }
 
     fn routes(&self) -> Option<Routes> {

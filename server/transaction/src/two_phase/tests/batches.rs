@@ -372,7 +372,7 @@ fn a_read_whose_snapshots_fail_is_left_to_a_batch() {
 }
 
 #[test]
-fn a_waiter_returns_only_pipelines_that_could_depend_on_it() {
+fn a_waiter_returns_only_pipelines_of_level_8_that_could_depend_on_it() {
     let script = "EVAL return(redis.call('rpush','here:q',1)) 2 near:k here:q";
     let scripts = format!("{script}; {script}");
     for (waiting, first, second, answered) in [
@@ -398,19 +398,22 @@ fn a_waiter_returns_only_pipelines_that_could_depend_on_it() {
             [0, 1],
         ),
     ] {
-        let groups = InstantGroups::new();
-        let block = format!("_BLOCK 1 1 1 2 0 {waiting} 0");
-        finish(groups.send(HERE, &RequestBuf::of(block.split(' ').map(str::as_bytes))));
-        let waiters = || groups.states.borrow()[0].waiters.len();
-        assert_eq!(waiters(), 1);
-        let (outcomes, _) = run_pipelines(&groups, [first, second, "INCR near:n"]);
-        assert_eq!(outcomes.map(|it| it.answered)[..2], answered, "{first}");
-        assert_eq!(waiters(), 1 - answered[0], "{first}");
+        let whole = [first.split("; ").count(), 1];
+        for (level, answered) in [(Level::V8, answered), (Level::V9, whole)] {
+            let groups = InstantGroups::at(level);
+            let block = format!("_BLOCK 1 1 1 2 0 {waiting} 0");
+            finish(groups.send(HERE, &RequestBuf::of(block.split(' ').map(str::as_bytes))));
+            let waiters = || groups.states.borrow()[0].waiters.len();
+            assert_eq!(waiters(), 1);
+            let (outcomes, _) = run_pipelines(&groups, [first, second, "INCR near:n"]);
+            assert_eq!(outcomes.map(|it| it.answered)[..2], answered, "{first}");
+            assert_eq!(waiters(), usize::from(answered[0] == 0), "{first}");
+        }
     }
 }
 
 #[test]
-fn a_reader_of_a_stream_returns_pipelined_scripts_only_if_it_would_miss_entries() {
+fn a_reader_of_a_stream_returns_pipelined_scripts_only_at_level_8_if_it_would_miss_entries() {
     let script = |call: &str| format!("EVAL return(redis.call({call})) 2 here:s near:s");
     let add = script("'xadd',KEYS[N],'*','f','v'");
     let (reader, consumer) = (
@@ -427,8 +430,14 @@ fn a_reader_of_a_stream_returns_pipelined_scripts_only_if_it_would_miss_entries(
         (consumer, add.clone(), 0),
     ] {
         // Both streams are large, so one is in the decider and the other is called.
-        for (group, key) in [(HERE, "here:s"), (NEAR, "near:s")] {
-            let groups = InstantGroups::new();
+        let whole = 1 + second.split("; ").count();
+        for (group, key, level, answered) in [
+            (HERE, "here:s", Level::V8, answered),
+            (NEAR, "near:s", Level::V8, answered),
+            (HERE, "here:s", Level::V9, whole),
+            (NEAR, "near:s", Level::V9, whole),
+        ] {
+            let groups = InstantGroups::at(level);
             for key in ["here:s", "near:s"] {
                 groups.cost(&format!("XADD {key} 1 f {}", "v".repeat(5000)));
                 groups.cost(&format!("XGROUP CREATE {key} g $"));

@@ -23,7 +23,9 @@ impl InstantGroups {
     fn run_in(&self, at: usize, line: &str) -> String {
         let words = RequestBuf::of(line.split(' ').map(str::as_bytes));
         let (state, time_ms) = (&mut self.states.borrow_mut()[at], self.times_ms.get()[at]);
-        let reply = execute(state, time_ms, |entry| entry.command(0, words.get(0)));
+        let reply = execute(state, (self.level, time_ms), |entry| {
+            entry.command(0, words.get(0))
+        });
         String::from_utf8_lossy(&reply).replace("\r\n", "|")
     }
 

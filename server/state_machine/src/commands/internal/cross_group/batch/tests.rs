@@ -189,7 +189,7 @@ fn a_waiter_that_is_promised_an_element_ends_with_the_verdict() {
         fixture.waiters = Waiters::take(&mut Reader::new(&checkpoint)).unwrap();
         if is_committed {
             release(fixture);
-            assert_eq!(woken(fixture), r#"1 ["q" "a"], 2 "b", 3 ["q" "c"]"#);
+            assert_eq!(woken(fixture), r#"1 ["q" "a"], 3 ["q" "c"], 2 "b""#);
             assert_eq!(run_all(fixture, "LPOP q; LPOP taken"), r#""d" "b""#);
         } else {
             end(fixture, Verdict::Retry { is_firm: false });
