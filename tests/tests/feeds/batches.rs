@@ -53,8 +53,9 @@ fn figure(client: &mut Lines, name: &str) -> usize {
     client.info("transactions", name).parse().unwrap()
 }
 
-/// Runs items on fresh keys, each time sending so many at once.
-fn run(client: &mut Lines, items: &[&str], at_once: usize) -> Entries {
+/// Runs items on fresh keys, each time sending so many at once. Also returns whether the other group
+/// had added its entries by the time of each reply.
+fn run(client: &mut Lines, items: &[&str], at_once: usize) -> (Entries, bool) {
     let elements = String::from_iter((0..2000).map(|it| format!(" element-{it}")));
     client.run_all(&[
         "FLUSHALL",
@@ -62,15 +63,15 @@ fn run(client: &mut Lines, items: &[&str], at_once: usize) -> Entries {
         "XTRIM eu:log MAXLEN 0",
         "XTRIM us:log MAXLEN 0",
     ]);
-    let mut replies = Vec::new();
+    let (mut replies, mut were_in_time) = (Vec::new(), true);
     for pipeline in items.chunks(at_once).map(|it| it.join("\n")) {
         // The node is not to know from a run of single items which groups a script uses.
         client.send(&pipeline.replace("AT_ONCE", &at_once.to_string()));
         replies.extend(pipeline.lines().map(|_| client.read()));
-        // Only a lone transaction may add its entries after the reply.
-        if at_once == 1 {
-            client.run_all(&["WAIT 0 0"]);
-        }
+        // A lone transaction may add its entries after the reply, but before its keys can be read.
+        let length = client.call("XLEN us:log");
+        client.run_all(&["EXISTS us:own us:lent us:queue us:other us:found"]);
+        were_in_time &= client.call("XLEN us:log") == length;
     }
     let fields = ["event", "key", "left", "type", "value", "dump"];
     let fields = STREAMS.map(|stream| fields.map(|it| column(client, stream, it)));
@@ -88,12 +89,13 @@ fn run(client: &mut Lines, items: &[&str], at_once: usize) -> Entries {
     });
     let names = names.concat();
     let first = |name| names.iter().position(|it| it == name).unwrap();
-    Entries {
+    let entries = Entries {
         replies,
         fields,
         names: names.iter().map(first).collect(),
         are_across: names.iter().map(|it| !it.contains(':')).collect(),
-    }
+    };
+    (entries, were_in_time)
 }
 
 #[test]
@@ -110,7 +112,7 @@ fn each_request_of_a_batch_has_its_own_values_and_name() {
         &SIMPLE_ITEMS.map(|at| ITEMS[at]),
         &ITEMS,
     ] {
-        let alone = run(client, items, 1);
+        let (alone, _) = run(client, items, 1);
         assert!(BTreeSet::from_iter(&alone.names).len() >= items.len() - 1);
         // A stall of the machine can cut a batch, which must not change the entries either.
         wait_until("one batch has answered all items", || {
@@ -118,8 +120,11 @@ fn each_request_of_a_batch_has_its_own_values_and_name() {
                 ["transaction_batches", "transaction_batch_items"].map(|it| figure(client, it))
             };
             let [batches, answered] = figures(client);
-            assert_eq!(run(client, items, items.len()), alone);
-            figures(client) == [batches + 1, answered + items.len()]
+            let (entries, were_in_time) = run(client, items, items.len());
+            assert_eq!(entries, alone);
+            let is_whole = figures(client) == [batches + 1, answered + items.len()];
+            assert!(were_in_time || !is_whole);
+            is_whole
         })
         .unwrap();
     }
