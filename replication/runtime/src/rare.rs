@@ -26,6 +26,7 @@ pub const MARKS: &[&str] = &[
     "checkpoint-piece-requested-again",
     "child-released",
     "children-step-retried",
+    "common-lane-joined",
     "copied-directory-noticed",
     "damaged-checkpoint-skipped",
     "damaged-log-replaced",

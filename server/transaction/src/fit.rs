@@ -9,6 +9,7 @@ use bailiwick_authority::transactions::Key;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest};
 use bailiwick_replication::{Feature, GroupId};
+use bailiwick_runtime::rare;
 use bailiwick_state_machine::commands::{FanOut, Flag, Keys, SourceUse, Split};
 
 use crate::access::{Distance, GroupAccess};
@@ -36,8 +37,9 @@ pub struct BatchClass {
     pub is_central: bool,
     /// True for single pops and moves, which must not get an element of the batch before its waiters.
     pub takes: bool,
-    /// With central steps, a hash of the regions to which all keys are confined; otherwise 0.
-    pub within: u64,
+    /// A hash of the regions to which all keys are confined. `None` if their rules differ, which central
+    /// steps do not allow.
+    pub within: Option<u64>,
 }
 
 /// The first items of a proposal, as far as they may join a batch.
@@ -96,6 +98,22 @@ pub fn fit(groups: &impl GroupAccess, request: &ProposalRequest) -> BatchFit {
 }
 
 impl BatchClass {
+    /// The class of the lane for such a proposal. One with a disputed key goes where the scripts are,
+    /// unless that could cost it round trips between regions.
+    pub(crate) fn of_lane(&self, is_disputed: impl FnOnce() -> bool) -> Self {
+        let joins_scripts = self.far.is_empty() && self.within.is_some() && is_disputed();
+        if joins_scripts && (self.takes || !self.is_central) {
+            rare::mark("common-lane-joined");
+        }
+        let is_central = self.is_central || joins_scripts;
+        Self {
+            far: self.far.clone(),
+            is_central,
+            takes: self.takes && !joins_scripts,
+            within: self.within.filter(|_| is_central),
+        }
+    }
+
     /// Whether the central steps of such a batch may also use these keys.
     pub(crate) fn admits<'k>(
         &self,
@@ -105,7 +123,7 @@ impl BatchClass {
         let mut fitter = Fitter::new(groups);
         keys.all(|key| {
             fitter.place(key).is_some_and(|it| {
-                it.within == self.within && (!it.is_far || self.far.contains(&it.group))
+                Some(it.within) == self.within && (!it.is_far || self.far.contains(&it.group))
             })
         })
     }
@@ -226,7 +244,7 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
         fit.class.far.append(&mut new_far);
         fit.class.is_central = is_central;
         fit.class.takes |= takes;
-        fit.class.within = self.within.filter(|_| is_central).unwrap_or(0);
+        fit.class.within = self.within.filter(|_| !self.has_mixed_rules);
         Some(())
     }
 }

@@ -28,6 +28,8 @@ pub enum Optimization {
     VerdictHints,
     /// The transactions of a node line up for their keys.
     KeyTurns,
+    /// Proposals join the lane of central steps with which they have a key in common.
+    CommonLane,
     /// An attempt waits for the locks that it would meet.
     RivalChecks,
     /// The nodes of a region take turns at busy keys.
@@ -36,7 +38,7 @@ pub enum Optimization {
 
 impl Optimization {
     /// All of them, with their names.
-    pub const ALL: [(Self, &str); 12] = [
+    pub const ALL: [(Self, &str); 13] = [
         (Self::Snapshots, "snapshots"),
         (Self::LocalReads, "local-reads"),
         (Self::Batches, "batches"),
@@ -47,6 +49,7 @@ impl Optimization {
         (Self::ScriptHabits, "script-habits"),
         (Self::VerdictHints, "verdict-hints"),
         (Self::KeyTurns, "key-turns"),
+        (Self::CommonLane, "common-lane"),
         (Self::RivalChecks, "rival-checks"),
         (Self::SharedTurns, "shared-turns"),
     ];

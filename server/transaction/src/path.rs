@@ -140,7 +140,14 @@ async fn take(
         Path::JointSteps(fit) => (Some(fit), JointWork::Steps, None),
         Path::TwoPhases(fit, contended) => (Some(fit), JointWork::None, contended),
     };
-    let lane = (fit.as_ref()).map(|it| LaneKey::of(&proposal.request, it.class.clone(), contended));
+    // The rounds of a lone node take turns, and so have no conflicts with each other.
+    let is_disputed = || {
+        node.lanes().disputes.concern(&proposal.request, node.now())
+            && !node.is_lone()
+            && node.uses(Optimization::CommonLane)
+    };
+    let class = fit.as_ref().map(|it| it.class.of_lane(is_disputed));
+    let lane = class.map(|it| LaneKey::of(&proposal.request, it, contended));
     let (sender, receiver) = oneshot::channel();
     let mut submission = Submission {
         proposal: Proposal::new(proposal.mailbox.clone(), proposal.ticket),

@@ -22,6 +22,7 @@ pub(super) async fn commit<N: NodeAccess>(
     start: Start,
     on_end: impl FnOnce(&N),
 ) {
+    let is_central = batch.iter().any(|it| it.fit.class.is_central);
     let halves = batch
         .into_iter()
         .map(|it| (it.proposal, (it.client, it.sender)));
@@ -29,6 +30,9 @@ pub(super) async fn commit<N: NodeAccess>(
     let conclusion = two_phase::run(&node, &mut proposals, start).await;
     for group in conclusion.silent {
         node.note_silent(group);
+    }
+    if is_central && !conclusion.conflicts.is_empty() {
+        (node.lanes().disputes).note(&conclusion.conflicts, node.now());
     }
     let mut effort = conclusion.effort;
     if !matches!(&proposals[..], [only] if only.request.items.len() == 1) {

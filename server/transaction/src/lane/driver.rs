@@ -81,8 +81,6 @@ async fn commit_in_turn<N: NodeAccess>(
         enqueue(node, key, only);
         return None;
     }
-    // A rehearsal does not know what waiters take from a pipeline, so little should come after one.
-    batch.sort_by_key(|it| it.fit.items);
     let (mut groups, (turn, ended)) = (access_for(node, &batch), oneshot::channel());
     // A lone node does not sync releases, and in far groups they keep no prepare waiting.
     if batch.len() > 1

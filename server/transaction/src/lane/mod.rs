@@ -8,6 +8,7 @@
 //! killed, and the keys would then stay locked until their leaders lose patience.
 
 mod commit;
+mod disputes;
 mod driver;
 mod key_turns;
 mod linger;

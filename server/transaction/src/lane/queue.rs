@@ -11,6 +11,7 @@ use bailiwick_group::proposal::ProposalRequest;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::disputes::Disputes;
 use super::key_turns::KeyTurns;
 use super::submission::Submission;
 use crate::fit::{BatchClass, MAX_BATCH_BYTES, MAX_BATCH_SCRIPTS, MAX_BATCH_STEPS};
@@ -20,6 +21,7 @@ use crate::fit::{BatchClass, MAX_BATCH_BYTES, MAX_BATCH_SCRIPTS, MAX_BATCH_STEPS
 pub struct Lanes {
     queues: Mutex<BTreeMap<LaneKey, Vec<Submission>>>,
     arrivals: Notify,
+    pub(crate) disputes: Disputes,
     pub(super) key_turns: Arc<KeyTurns>,
     /// Held during a joint commit, since those of different lanes would cancel each other.
     pub(super) round_turn: tokio::sync::Mutex<()>,
@@ -83,7 +85,7 @@ impl Lanes {
         }
     }
 
-    /// Takes the proposals of the next batch, or removes the lane if nobody waits in it.
+    /// Takes the proposals of the next batch in their serial order, or removes the lane if nobody waits in it.
     pub(super) fn take(&self, key: &LaneKey) -> Option<Vec<Submission>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(key)?;
@@ -93,7 +95,10 @@ impl Lanes {
             return None;
         }
         let count = count_fitting(queue).max(1);
-        Some(queue.drain(..count).collect())
+        let mut batch = Vec::from_iter(queue.drain(..count));
+        // A rehearsal does not know what waiters take from a pipeline, so little should come after one.
+        batch.sort_by_key(|it| (!it.fit.class.takes, it.fit.items));
+        Some(batch)
     }
 }
 

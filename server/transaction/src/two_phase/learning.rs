@@ -101,6 +101,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
             match setback {
                 Setback::Conflict(key) => {
                     rare::mark("transaction-met-lock");
+                    self.findings.conflicts.insert(key.clone());
                     (self.effort.conflicts, waits) = (before.conflicts + 1, true);
                     reason =
                         CommandError::composed(NotServed::Locked { key: key.into() }.to_string());

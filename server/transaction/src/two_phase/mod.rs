@@ -78,6 +78,8 @@ pub struct Conclusion<S> {
     pub releases: Option<Releases<S>>,
     /// The keys that it has used without naming them.
     pub found: BTreeSet<Key>,
+    /// The keys at which it has met conflicts.
+    pub conflicts: BTreeSet<Key>,
     /// The groups that have kept a batch waiting.
     pub silent: Vec<GroupId>,
 }
@@ -116,6 +118,7 @@ pub async fn run<G: GroupAccess>(
         effort: coordinator.effort,
         releases: None,
         found: coordinator.findings.keys,
+        conflicts: coordinator.findings.conflicts,
         silent: coordinator.cuts.silent,
     };
     let ending = match ended {

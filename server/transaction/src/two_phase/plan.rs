@@ -42,6 +42,8 @@ use bailiwick_cluster::routing::retry_policy::{SCRIPT_IN_OPEN, knows_better};
 pub(super) struct Findings {
     /// Keys that steps use without naming them.
     pub(super) keys: BTreeSet<Box<[u8]>>,
+    /// Keys that were locked or reserved.
+    pub(super) conflicts: BTreeSet<Box<[u8]>>,
     /// Keys that are not where the directory has them.
     pub(super) hints: BTreeMap<Box<[u8]>, GroupId>,
     /// The groups that serve children, for keys that only a rehearsal meets.

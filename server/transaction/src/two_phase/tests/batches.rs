@@ -293,6 +293,29 @@ fn an_item_that_does_not_fit_ends_the_prefix_and_leaves_its_class_alone() {
 }
 
 #[test]
+fn near_proposals_join_the_lane_of_scripts_only_while_their_keys_are_disputed() {
+    let (groups, lanes) = (InstantGroups::new(), crate::Lanes::default());
+    let lane_at = |line: &str, now_ms| {
+        let (request, now) = (&pipeline(line).request, Duration::from_millis(now_ms));
+        let is_disputed = || lanes.disputes.concern(request, now);
+        fit(&groups, request).class.of_lane(is_disputed)
+    };
+    let scripts = lane_at("EVAL return(1) 2 here:jobs near:waiting", 0);
+    let keys = ["near:active", "x:active"].map(|it| it.as_bytes().into());
+    lanes.disputes.note(&keys.into(), Duration::ZERO);
+    for (line, joins) in [
+        ("LMOVE here:waiting near:active LEFT RIGHT", true),
+        ("SET here:k 1; LREM near:active 0 1", true),
+        ("LMOVE here:waiting near:other LEFT RIGHT", false),
+        ("MSET here:k 1 near:k 1", false),
+    ] {
+        assert_eq!(lane_at(line, 29_999) == scripts, joins, "{line}");
+        assert_ne!(lane_at(line, 30_000), scripts, "{line}");
+    }
+    assert!(!lane_at("DEL here:k x:active", 0).is_central);
+}
+
+#[test]
 fn long_replies_return_their_items_before_the_decision() {
     let hot = ["INCR here:n"; 20].join("; ");
     for (key, reads, answered) in [("here:v", 2, 3), ("here:v", 9, 0), ("near:v", 17, 0)] {
