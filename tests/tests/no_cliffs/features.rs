@@ -276,8 +276,19 @@ impl ExpiringFields {
             let line = format!("HEXPIRE {key} 3600 FIELDS 1 name");
             assert_eq!(site.admin.call(&line), "*1|:1");
         }
+        Self::set_background_removal(site, false);
         let removed = Self::removed(site);
         Box::new(Self { removed })
+    }
+
+    /// A removal takes an entry and a sync in each group, whenever it is due. A sum has an allowance
+    /// for that, but the median pipeline would count it six times. So with several groups, the fields
+    /// stay until the proof.
+    fn set_background_removal(site: &mut Site, is_on: bool) {
+        if site.is_spread {
+            let line = format!("DEBUG SET-ACTIVE-EXPIRE {}", u8::from(is_on));
+            site.admin.run_all(&[&line]);
+        }
     }
 
     fn removed(site: &mut Site) -> u64 {
@@ -291,12 +302,15 @@ impl Feature for ExpiringFields {
     }
 
     fn prove(&mut self, site: &mut Site, _: &mut Application) -> Result<()> {
+        Self::set_background_removal(site, true);
         wait_until("fields expire", || Self::removed(site) > self.removed)?;
+        Self::set_background_removal(site, false);
         self.removed = Self::removed(site);
         Ok(())
     }
 
     fn stop(self: Box<Self>, site: &mut Site) {
+        Self::set_background_removal(site, true);
         for key in profiles() {
             let line = format!("HPERSIST {key} FIELDS 1 name");
             assert_eq!(site.admin.call(&line), "*1|:1");

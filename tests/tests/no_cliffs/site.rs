@@ -95,7 +95,8 @@ impl Site {
 
     /// Such a node with two shards. Their entries share a sync.
     pub(super) fn shards() -> Self {
-        Self::node(&["--shards", "2"]).spread_over(["shard-1", "shard-2"], Cost::new(2, 1))
+        let arguments = ["--shards", "2", "--enable-debug-command", "yes"];
+        Self::node(&arguments).spread_over(["shard-1", "shard-2"], Cost::new(2, 1))
     }
 
     /// The member of a group of one.
