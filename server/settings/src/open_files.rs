@@ -13,7 +13,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use bailiwick_group::group::limit_value_files;
+use bailiwick_group::group::{DEFAULT_CHECKPOINT_LOG_BYTES, limit_value_files};
 use bailiwick_replication::WalOptions;
 use bailiwick_replication::link::LinkLimits;
 use parking_lot::Mutex;
@@ -86,8 +86,10 @@ pub struct Demand {
 
 impl Needs {
     fn of(demand: Demand) -> Self {
-        // The log is trimmed one checkpoint behind.
-        let log_bytes = demand.checkpoint_log_bytes.saturating_mul(2);
+        // The log is trimmed one checkpoint behind. With short intervals, it is still kept for members
+        // that are away.
+        let interval_bytes = (demand.checkpoint_log_bytes).max(DEFAULT_CHECKPOINT_LOG_BYTES);
+        let log_bytes = interval_bytes.saturating_mul(2);
         let options = WalOptions::default();
         let log_files = (log_bytes + options.purge_bytes) / options.file_bytes;
         let threads = demand.threads as u64 * (PER_THREAD + demand.listeners as u64);

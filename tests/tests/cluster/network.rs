@@ -164,8 +164,11 @@ fn write_error(cluster: &Cluster, node: u32) -> String {
 #[test]
 fn a_write_through_a_follower_gets_its_reply_after_checkpoints_during_an_outage() {
     let options = Options::relayed(3).with("--request-timeout", NEVER_MS);
-    let cluster = Cluster::start(&options).unwrap();
+    // The log is then always larger than the interval between checkpoints.
+    let cluster = Cluster::start(&options.with("--checkpoint-log-size", "1mb")).unwrap();
     let (leader, others) = leader_and_others(&cluster);
+    let filler = format!("SET filler {}", "x".repeat(1 << 20));
+    expect(&cluster, leader, &filler, &Value::ok());
     let (away, staying) = (others[0], [leader, others[1]]);
     let mut client = cluster.lines(away);
     // After a stall, the silent links may have been closed before the request.

@@ -17,7 +17,7 @@ use bailiwick_runtime::{Task, rare};
 
 use crate::group::clock::boot_ns;
 use crate::group::order::replica::inbox::Event;
-use crate::group::{DiskSpace, Engine, Group};
+use crate::group::{DEFAULT_CHECKPOINT_LOG_BYTES, DiskSpace, Engine, Group};
 
 /// The log counts as large at this multiple of the size at which its largest group takes a
 /// checkpoint.
@@ -32,7 +32,10 @@ const SHRUNK_BYTES: u64 = 4 << 20;
 /// A checkpoint is tried if one part in this many of its expected size is free. The first estimate
 /// is the memory of the keys, which is much more than their file if they are small.
 const HOPEFUL_PART: u64 = 3;
-/// A larger log is not kept for members that are away.
+/// A log of this size is kept for members that are away, however short the interval between
+/// checkpoints is. A single file of the log can be larger than that interval.
+const MIN_KEPT_LOG_BYTES: u64 = DEFAULT_CHECKPOINT_LOG_BYTES;
+/// A larger log is not kept for them.
 const MAX_KEPT_LOG_BYTES: u64 = 1 << 30;
 
 /// Whether a trim may wait for members and a backup that lack its entries.
@@ -132,7 +135,8 @@ impl Group {
         let tuning = self.shared.tuning();
         let interval_bytes =
             (tuning.checkpoint_log_bytes).saturating_add(tuning.checkpoint_log_extra_bytes);
-        match self.wal().size_bytes() > interval_bytes.min(MAX_KEPT_LOG_BYTES) {
+        let kept_bytes = interval_bytes.clamp(MIN_KEPT_LOG_BYTES, MAX_KEPT_LOG_BYTES);
+        match self.wal().size_bytes() > kept_bytes {
             true => TrimUrgency::Immediate,
             false => TrimUrgency::Routine,
         }
