@@ -295,7 +295,11 @@ fn ask_parent(
         .is_some_and(|(it, _)| view.is_spread(it));
     match decision {
         // Asked again, it answers when all groups of the spread prefix know the new one.
-        Decision::Create(_) if is_carved => ask_owner(node, &command, &owner, check),
+        Decision::Create(_) if is_carved => {
+            ask_owner(node, &command, &owner, check).map_err(|it| {
+                CommandError::composed(format!("{it} (the prefix may exist; see PREFIX INFO)"))
+            })
+        }
         _ => Ok(()),
     }
 }

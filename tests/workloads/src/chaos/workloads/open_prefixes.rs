@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use bailiwick_harness::client::Value;
 use fastrand::Rng;
 use parking_lot::Mutex;
@@ -71,9 +71,8 @@ fn set_up(context: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
     let copies = context.addresses.len().min(3);
     let quorums = [("open-one:", 1), ("open-majority:", copies / 2 + 1)];
     for (name, quorum) in quorums {
-        context.order(&format!(
-            "PREFIX CREATE {name} OPEN COPIES {copies} READ {quorum} WRITE {quorum}"
-        ))?;
+        let options = format!("OPEN COPIES {copies} READ {quorum} WRITE {quorum}");
+        create(context, name, &options)?;
         for node in context.scenario.shape.nodes() {
             // This fails until the node knows that the prefix is open.
             context.insist(node, &["VERSIONS", &format!("{name}count")])?;
@@ -86,6 +85,23 @@ fn set_up(context: &Context, _: &mut Rng) -> Result<Box<dyn Workload>> {
         writes: Mutex::default(),
     });
     Ok(Box::new(OpenPrefixes(prefixes)))
+}
+
+/// An attempt that runs out of time can leave a prefix that is not open. The next one says so, and
+/// names the command that opens it.
+fn create(context: &Context, name: &str, options: &str) -> Result<()> {
+    let mut caller = Caller::new(context, "creating", 1).without_complaints();
+    let mut order = |verb| {
+        let line = format!("PREFIX {verb} {name} {options}");
+        caller.call(&Vec::from_iter(line.split(' ')))
+    };
+    context.eventually(&format!("{name} is open"), || {
+        let answer = match order("CREATE") {
+            Err(failure) if failure.text.starts_with("EXISTS") => order("MOVE"),
+            answer => answer,
+        };
+        answer.map(drop).map_err(|failure| anyhow!("{failure}"))
+    })
 }
 
 impl Workload for OpenPrefixes {
