@@ -500,8 +500,7 @@ impl Connection {
     /// Makes a batch across groups of the gathered items and the next requests, if that saves commits.
     fn gather_batch(&mut self, pass: &mut Pass<'_>) -> bool {
         pass.reads.finish();
-        // A batch does not time its commands.
-        if self.caller.node.hotkeys.is_on() || !self.pushes.caching.is_empty() {
+        if !self.pushes.caching.is_empty() {
             return false;
         }
         let gathered = pass.request.items.len();

@@ -147,6 +147,35 @@ fn pipelines_transactions_and_scripts_count_by_key() {
 }
 
 #[test]
+fn commands_that_share_a_commit_across_shards_share_its_time() {
+    let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
+    let node = launch.start().unwrap();
+    let mut client = node.lines();
+    // These tags are at the two ends of the slots.
+    let are_apart = || {
+        let [low, high] = ["{b}", "{a}"].map(|it| client.call(&format!("PREFIX OWNER {it}")));
+        low.contains("|shard-1|") && high.contains("|shard-2|")
+    };
+    wait_until("the slots have moved", are_apart).unwrap();
+    let script = "\"return redis.call('INCR', KEYS[1])\"";
+    client.call(&format!("SCRIPT LOAD {script}"));
+    let lines = [
+        "HOTKEYS START METRICS 1 CPU COUNT 64",
+        // Joint shares, joint steps, and two phases.
+        "SET {a}1 1\nSET {b}1 1\nSET {a}2 1",
+        &format!("EVAL {script} 1 {{b}}2\nEVAL {script} 1 {{a}}3\nEVAL {script} 1 {{b}}3"),
+        "RENAME {a}1 {b}4",
+    ];
+    for line in lines {
+        let reply = pipeline(&mut client, line);
+        assert!(!reply.starts_with('-'), "{reply}");
+    }
+    let times = ranking(&mut client, "by-cpu-time-us");
+    let expected = ["{a}1", "{a}2", "{a}3", "{b}1", "{b}2", "{b}3", "{b}4"];
+    assert_eq!(Vec::from_iter(times.keys()), expected);
+}
+
+#[test]
 fn a_leader_counts_what_comes_through_any_node() {
     let options = Options {
         redirects: true,

@@ -23,7 +23,7 @@ pub(super) const FEATURES: [(&str, Start); 11] = [
     ("a restricted user", RestrictedUser::start),
     ("tracking", Tracking::start),
     ("keyspace subscribers", Subscriber::start),
-    ("MONITOR", Monitor::start),
+    ("MONITOR with HOTKEYS", Monitor::start),
     ("a quota", Quota::start),
     ("a feed", Feed::start),
     ("expiring fields", ExpiringFields::start),
@@ -162,6 +162,7 @@ struct Monitor(Lines);
 
 impl Monitor {
     fn start(site: &mut Site) -> Box<dyn Feature> {
+        site.admin.run_all(&["HOTKEYS START METRICS 1 CPU"]);
         let mut monitor = site.lines();
         monitor.run_all(&["MONITOR"]);
         Box::new(Self(monitor))
@@ -169,7 +170,10 @@ impl Monitor {
 }
 
 impl Feature for Monitor {
-    fn prove(&mut self, _: &mut Site, application: &mut Application) -> Result<()> {
+    fn prove(&mut self, site: &mut Site, application: &mut Application) -> Result<()> {
+        let hot = site.admin.call("HOTKEYS GET");
+        let is_counted = hot.contains("|tracking-active|:1|") && hot.contains("|app:");
+        ensure!(is_counted, "{hot}");
         let mut lines = read_to_end_of(&mut self.0, application).into_iter();
         for step in &application.sent {
             let shown = format!("] \"{}\"", step.words.join("\" \""));
@@ -183,6 +187,7 @@ impl Feature for Monitor {
 
     fn stop(self: Box<Self>, site: &mut Site) {
         drop(self);
+        site.admin.run_all(&["HOTKEYS STOP"]);
         let is_gone = || !site.admin.call("CLIENT LIST").contains("cmd=monitor");
         wait_until("the monitor is gone", is_gone).unwrap();
     }

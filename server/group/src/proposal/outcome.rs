@@ -54,6 +54,8 @@ pub struct ProposalOutcome {
     pub failures: Vec<(CommandRef, CommandError)>,
     /// Time taken by the commands, for statistics.
     pub timings: Vec<Timing>,
+    /// If it ran across groups, where commands are not timed one by one: their average time on this node.
+    pub step_nanos: u64,
 }
 
 /// An item that had no effect because the group does not serve all of its keys.
@@ -86,6 +88,12 @@ pub struct Timing {
 }
 
 impl ProposalOutcome {
+    /// The time that this node has taken to execute it.
+    #[must_use]
+    pub fn run_nanos(&self) -> u64 {
+        self.timings.iter().map(|it| it.nanos).sum()
+    }
+
     /// Begins the list of `script_reads` before the first item is answered, if there is a reader.
     #[inline]
     pub fn begin_script_reads(&mut self, request: &ProposalRequest) {

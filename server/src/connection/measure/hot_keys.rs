@@ -41,7 +41,7 @@ pub(crate) fn count_item_keys(caller: &Caller, proposal: &mut Proposal, start: u
             .target
             .group()
             .filter(|_| timing.is_some() && !command.is_write());
-        let nanos = timing.map_or(0, |it| it.nanos);
+        let nanos = timing.map_or(outcome.step_nanos, |it| it.nanos);
         count_keys(caller, (command, args), nanos, reply_bytes, read_in);
     };
     for (item, replies) in item_replies(proposal, start) {

@@ -38,7 +38,7 @@ impl Observers {
         for unserved in outcome.unserved.drain(..) {
             worker.node.note_error(&unserved.not_served.to_string());
         }
-        let ran: u64 = outcome.timings.iter().map(|timing| timing.nanos).sum();
+        let ran = outcome.run_nanos();
         let waited = elapsed_ns.saturating_sub(ran);
         for timing in &outcome.timings {
             let nanos = timing.nanos + waited * timing.calls;
@@ -70,6 +70,7 @@ impl Observers {
             note_slow_items(caller, proposal, waited);
         }
         proposal.outcome.timings.clear();
+        proposal.outcome.step_nanos = 0;
         proposal.outcome.involved.clear();
         self.last_batch.has_waited |= waited >= PATIENT_NS;
     }

@@ -110,5 +110,5 @@ pub(crate) async fn ask_on(worker: &Rc<Worker>, (ticket, asking): Asking) -> Box
 
 /// Returns how long the request took to execute.
 pub(crate) fn nanos_of(answered: &Proposal) -> u64 {
-    answered.outcome.timings.iter().map(|it| it.nanos).sum()
+    answered.outcome.run_nanos()
 }

@@ -42,12 +42,12 @@ impl Routing {
         command: CommandRef,
         args: Args<'_>,
     ) -> Vec<u8> {
-        let (started, mut involved) = (Instant::now(), Vec::new());
+        let (started, mut involved, mut nanos) = (Instant::now(), Vec::new(), 0);
         cache.remember(caller, None, command, args);
         let outcome = if runs_across(caller, command, args) {
             let answered = Box::pin(self.ask_across(caller, cache, command, args)).await;
             let (replies, mut failures) = (answered.outcome.replies, answered.outcome.failures);
-            involved = answered.outcome.involved;
+            (involved, nanos) = (answered.outcome.involved, answered.outcome.step_nanos);
             failures.pop().map_or(Ok(replies), |(_, error)| Err(error))
         } else {
             let mut weights = std::mem::take(&mut caller.session.weights);
@@ -57,7 +57,7 @@ impl Routing {
         };
         caller.note_asked((command, args), started, &involved);
         let reply = caller.reply_of(command, outcome);
-        count_keys(caller, (command, args), 0, reply.len(), None);
+        count_keys(caller, (command, args), nanos, reply.len(), None);
         if command.is_write() {
             for target in FanOutRequest::new(caller, command).targets_of(command, args) {
                 caller.session.marks.note_write(target);

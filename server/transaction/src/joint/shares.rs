@@ -166,6 +166,8 @@ impl Shares {
             });
         }
         whole.outcome.answered = items;
+        let nanos: u64 = parts.iter().map(|it| it.outcome.run_nanos()).sum();
+        whole.outcome.step_nanos = nanos / self.steps.max(1) as u64;
         parts.into_iter().for_each(Proposal::recycle);
     }
 }

@@ -54,9 +54,12 @@ pub(super) async fn commit<N: NodeAccess>(
             awaited: it.awaited.clone(),
         }),
     };
+    let steps = proposals.iter().flat_map(|it| it.request.commands());
+    let step_nanos = node.run_nanos() / steps.count().max(1) as u64;
     on_end(&node);
     let mut clients = Vec::new();
-    for (proposal, (client, sender)) in proposals.into_iter().zip(owners) {
+    for (mut proposal, (client, sender)) in proposals.into_iter().zip(owners) {
+        proposal.outcome.step_nanos = step_nanos;
         if let Some(client) = client.filter(|_| releases.is_some() && proposal.outcome.answered > 0)
         {
             client.unreleased().fetch_add(1, Ordering::Relaxed);

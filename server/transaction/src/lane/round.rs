@@ -150,7 +150,9 @@ fn answer(
         &parts,
     );
     parts.into_iter().for_each(Proposal::recycle);
-    for submission in batch {
+    let steps: usize = batch.iter().map(|it| it.fit.steps).sum();
+    for mut submission in batch {
+        submission.proposal.outcome.step_nanos = run.nanos / steps.max(1) as u64;
         submission.give_back(Report::default(), Vec::new());
     }
 }

@@ -368,6 +368,7 @@ mod tests {
                 let result = JointResult::default();
                 Some(RoundRun {
                     result,
+                    nanos: 0,
                     has_messages: false,
                 })
             });

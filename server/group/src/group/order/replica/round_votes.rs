@@ -3,6 +3,7 @@
 //! Nothing here waits for a thread, so the simulator runs it, too.
 
 use std::sync::Weak;
+use std::time::Instant;
 
 use bailiwick_authority::transactions::Key;
 use bailiwick_keyspace::AccessClock;
@@ -26,6 +27,8 @@ pub struct RoundVote {
 pub struct RoundRun {
     /// Its shares are in the order of the groups.
     pub result: JointResult,
+    /// The time that they have taken.
+    pub nanos: u64,
     /// True if their scripts have published something.
     pub(super) has_messages: bool,
 }
@@ -92,9 +95,11 @@ impl RoundRun {
             waiters: &state.waiters,
             clock: AccessClock::new(access, vote.time.time_ms, rng.u64(..)),
         });
+        let began = Instant::now();
         let result = steps.run(&Vec::from_iter(shards), &own.script_input(), &counters)?;
         let run = Self {
             result,
+            nanos: began.elapsed().as_nanos() as u64,
             has_messages: !counters.published.borrow().is_empty(),
         };
         Some((run, counters))
