@@ -118,10 +118,6 @@ impl NodeAccess for NodeGroups {
         silent_groups::note(&self.worker, group);
     }
 
-    fn run_nanos(&self) -> u64 {
-        self.run_nanos.get().map_or(0, |it| it.get())
-    }
-
     fn count_batch(&self, effort: Effort, proposals: &[Box<Proposal>]) {
         self.worker.stats.transactions.add_batch(effort, proposals);
     }

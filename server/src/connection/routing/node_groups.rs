@@ -60,8 +60,6 @@ pub(crate) struct NodeGroups {
     pub(super) delays_releases: bool,
     /// Counts the replies of groups, from the first one on.
     memory: OnceCell<Arc<MemoryAccount>>,
-    /// Sums their times, from the first one on.
-    pub(super) run_nanos: OnceCell<Rc<Cell<u64>>>,
 }
 
 impl NodeGroups {
@@ -82,7 +80,6 @@ impl NodeGroups {
             inherits_releases: false,
             delays_releases: false,
             memory: OnceCell::new(),
-            run_nanos: OnceCell::new(),
         }
     }
 
@@ -160,10 +157,8 @@ impl GroupAccess for NodeGroups {
         if decisions.contains(&words.get(0).arg(0)) {
             proposal.request.recipient.clone_from(&self.recipient);
         }
-        let run_nanos = self.run_nanos.get_or_init(Rc::default).clone();
         let mut sent = Box::pin(async move {
             let mut answered = ticket.submit(proposal).await;
-            run_nanos.update(|it| it + answered.outcome.run_nanos());
             answered.fail_if_blank();
             answered.outcome
         });

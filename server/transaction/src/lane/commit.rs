@@ -55,7 +55,7 @@ pub(super) async fn commit<N: NodeAccess>(
         }),
     };
     let steps = proposals.iter().flat_map(|it| it.request.commands());
-    let step_nanos = node.run_nanos() / steps.count().max(1) as u64;
+    let step_nanos = conclusion.run_nanos / steps.count().max(1) as u64;
     on_end(&node);
     let mut clients = Vec::new();
     for (mut proposal, (client, sender)) in proposals.into_iter().zip(owners) {

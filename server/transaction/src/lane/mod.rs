@@ -105,11 +105,6 @@ pub trait NodeAccess: GroupAccess + Sized + 'static {
     /// Lets a group [seem lost](GroupAccess::seems_lost) until it answers again.
     fn note_silent(&self, _: GroupId) {}
 
-    /// The time that this node's replicas have taken for the answered commands of this transaction.
-    fn run_nanos(&self) -> u64 {
-        0
-    }
-
     /// Counts a two-phase commit of several items.
     fn count_batch(&self, effort: Effort, proposals: &[Box<Proposal>]);
 

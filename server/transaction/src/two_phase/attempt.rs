@@ -44,6 +44,8 @@ pub(super) struct TransactionAttempt<'a, G> {
     pub(super) max_borrowed_bytes: usize,
     /// Their size, once the participants have answered.
     pub(super) borrowed_bytes: &'a Cell<usize>,
+    /// See [`Conclusion::run_nanos`](super::Conclusion::run_nanos).
+    pub(super) run_nanos: &'a Cell<u64>,
 }
 
 /// The reason why an attempt has had no effect, unless that is uncertain.
@@ -261,6 +263,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         from: &Assignment<'_>,
         mut outcome: ProposalOutcome,
     ) -> Result<PartAnswer, Setback> {
+        self.run_nanos.update(|it| it + outcome.run_nanos());
         match outcome.unserved.pop().map(|it| it.not_served) {
             Some(NotServed::Locked { key }) => return Err(Setback::Conflict(key.into())),
             Some(not_served) => {

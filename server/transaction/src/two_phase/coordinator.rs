@@ -95,6 +95,8 @@ pub(super) struct Coordinator<'a, G> {
     pub(super) cuts: Cuts,
     /// True once a census has flushed open prefixes.
     pub(super) has_flushed: Cell<bool>,
+    /// See [`Conclusion::run_nanos`](super::Conclusion::run_nanos).
+    pub(super) run_nanos: Cell<u64>,
     /// The size of the request at first.
     bytes: usize,
     /// `None` until it has lined up.
@@ -164,6 +166,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             proposals,
             cuts,
             has_flushed: Cell::new(false),
+            run_nanos: Cell::new(0),
             request,
             priority: None,
             level,
@@ -340,6 +343,7 @@ impl<'a, G: GroupAccess> Coordinator<'a, G> {
             max_loan_bytes: self.max_loan_bytes,
             promises: &self.findings.promises,
             borrowed_bytes: &self.borrowed_bytes,
+            run_nanos: &self.run_nanos,
         };
         if predictor.needs_rehearsal(&plan) {
             if predictor.stage >= PredictionStage::Held {

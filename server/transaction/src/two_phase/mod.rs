@@ -82,6 +82,8 @@ pub struct Conclusion<S> {
     pub conflicts: BTreeSet<Key>,
     /// The groups that have kept a batch waiting.
     pub silent: Vec<GroupId>,
+    /// The time that this node's replicas have taken for its parts.
+    pub run_nanos: u64,
 }
 
 impl Effort {
@@ -120,6 +122,7 @@ pub async fn run<G: GroupAccess>(
         found: coordinator.findings.keys,
         conflicts: coordinator.findings.conflicts,
         silent: coordinator.cuts.silent,
+        run_nanos: coordinator.run_nanos.get(),
     };
     let ending = match ended {
         Ok(releases) => {
