@@ -187,6 +187,7 @@ fn a_write_through_a_follower_gets_its_reply_after_checkpoints_during_an_outage(
         was_applied
     };
     wait_until("the leader has applied the write", write_is_applied).unwrap();
+    let written: u64 = cluster.group_info(leader, "applied").unwrap();
     cluster.wait_for_output(away, "link down").unwrap();
     for node in staying {
         for line in ["SET other 1", "SAVE", "SET other 2", "SAVE"] {
@@ -195,7 +196,7 @@ fn a_write_through_a_follower_gets_its_reply_after_checkpoints_during_an_outage(
     }
     cluster.relay().heal();
     assert_eq!(client.read(), ":1");
-    let has_trimmed = || cluster.group_info::<u64>(leader, "trimmed") > Some(0);
+    let has_trimmed = || cluster.group_info(leader, "trimmed") >= Some(written);
     wait_until("the log is trimmed after all", has_trimmed).unwrap();
 }
 

@@ -157,6 +157,7 @@ fn commands_that_share_a_commit_across_shards_share_its_time() {
         low.contains("|shard-1|") && high.contains("|shard-2|")
     };
     wait_until("the slots have moved", are_apart).unwrap();
+    client.run_all(&["MSET {a}0 1 {b}0 1"]);
     let script = "\"return redis.call('INCR', KEYS[1])\"";
     client.call(&format!("SCRIPT LOAD {script}"));
     let lines = [
