@@ -81,7 +81,7 @@ pub(crate) fn recommend_view(node: &Node) {
     if !node.has_standalone_view() {
         tracing::info!(
             "client-view is member, so some libraries take this node for a replica, a Redis Cluster \
-             or a Sentinel; client-view standalone shows them one Redis"
+             or a Sentinel; client-view unified shows them one Redis"
         );
     }
 }

@@ -36,6 +36,7 @@ mod memory;
 pub mod metrics;
 pub mod node;
 pub mod notifications;
+pub mod operator_tools;
 pub mod pubsub;
 mod random;
 mod reload;

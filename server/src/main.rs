@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bailiwick::daemon::Daemon;
 use bailiwick::status_command::{self, Verdict};
-use bailiwick::{demo, run};
+use bailiwick::{demo, operator_tools, run};
 use bailiwick_runtime::{threads, wait};
 use bailiwick_settings::config::{self, ConfigError, Startup};
 use bailiwick_settings::logging;
@@ -53,6 +53,10 @@ fn main() -> ExitCode {
         Ok(Startup::Export(args)) => report("export", tools::export(&args)),
         Ok(Startup::Backup(args)) => report("backup", tools::backup(&args)),
         Ok(Startup::Restore(args)) => report("restore", tools::restore(&args)),
+        Ok(Startup::Rotate(args)) => report("rotate", tools::rotate(&args)),
+        Ok(Startup::Events(args)) => report("events", operator_tools::events(&args)),
+        Ok(Startup::Top(args)) => report("top", operator_tools::top(&args)),
+        Ok(Startup::Stop(args)) => report("stop", operator_tools::stop(&args)),
         Ok(Startup::Status(args)) => match status_command::run(&args) {
             Ok(Verdict::Healthy) => ExitCode::SUCCESS,
             Ok(Verdict::Degraded) => ExitCode::from(EXIT_DEGRADED),

@@ -20,6 +20,7 @@ pub(crate) use certificate_watch::CertificateWatch;
 
 /// The names of these files in the log and the status.
 const CLIENT_CERTIFICATE: &str = "TLS certificate";
+const CLUSTER_SECRET: &str = "cluster secret";
 const LINK_CERTIFICATE: &str = "certificate for links";
 
 /// Reads all files again, and logs the results.
@@ -38,6 +39,40 @@ pub(crate) fn reload(node: &Arc<Node>) {
              file to read again"
         );
     }
+}
+
+/// Reads the cluster's secret and the certificate for clients again, as SIGHUP would. Returns the reasons
+/// why files were rejected.
+pub(crate) fn reload_credentials(node: &Node) -> Vec<String> {
+    let secret = node
+        .core
+        .host()
+        .map(|host| node.replace_cluster_secret(host));
+    if let Some(Ok(true)) = secret {
+        tracing::info!("the cluster secret was changed");
+    }
+    let needs_certificate = node.settings.load().needs_certificate();
+    let certificate = needs_certificate.then(|| node.reload_client_certificate());
+    let outcomes = [
+        (
+            CLUSTER_SECRET,
+            secret.and_then(|it| Some(it.err()?.to_string())),
+        ),
+        (
+            CLIENT_CERTIFICATE,
+            certificate.and_then(|it| Some(it.err()?.to_string())),
+        ),
+    ];
+    let mut rejected = node.rejected_by_reload.lock();
+    let mut reasons = Vec::new();
+    for (file, error) in outcomes {
+        match error {
+            Some(_) => rejected.insert(file),
+            None => rejected.remove(file),
+        };
+        reasons.extend(error.map(|error| format!("{file}: {error}")));
+    }
+    reasons
 }
 
 /// Reopens the log's file; false if there is none.
@@ -164,7 +199,7 @@ fn reload_secret(node: &Node) -> bool {
         Err(error) => {
             let error = error.to_string();
             tracing::error!(error, "SIGHUP received; the cluster secret stays as it was");
-            node.rejected_by_reload.lock().insert("cluster secret");
+            node.rejected_by_reload.lock().insert(CLUSTER_SECRET);
         }
     }
     true

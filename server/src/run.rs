@@ -47,6 +47,7 @@ use bailiwick_settings::tls::{Tls, TlsError, peers};
 use crate::daemon::Daemon;
 use crate::listener::{self, ListenError, Listeners};
 use crate::memory::MemoryThread;
+use crate::node::events::{Event, EventKind};
 use crate::node::{DiagnosticsService, Node, Shutdown, thresholds};
 use crate::random::{random_bytes, random_id};
 use crate::reload::CertificateWatch;
@@ -233,6 +234,9 @@ impl Running {
         });
         if let Some(data) = &data {
             node.core.group_replicas.hooks().clock_file.load(data);
+            if now.storage != Storage::Memory {
+                node.events.keep_in(data.path());
+            }
         }
         if let Some(data) = data.as_ref().filter(|_| membership.is_some()) {
             let users = ClusterUsers::new(node.users.clone(), node.core.clone(), data.path());
@@ -310,6 +314,11 @@ impl Running {
             });
         // CONFIG SET may have changed something during the load.
         self.node.apply_settings();
+        let text = format!(
+            "the node starts, with version {}",
+            env!("CARGO_PKG_VERSION")
+        );
+        node.events.record(Event::new(EventKind::Health, text));
         Ok(())
     }
 
@@ -318,7 +327,9 @@ impl Running {
         let storage = self.node.settings.load().storage;
         let group = self.node.core.group();
         let lacks_files = group.is_some_and(|it| it.disk_space().lacks_files());
+        let events = self.node.events.clone();
         self.stop();
+        events.close(Event::new(EventKind::Health, "the node stops"));
         match storage {
             _ if lacks_files => tracing::error!("stopped without some files of the data directory"),
             Storage::Disk | Storage::Tiered => {

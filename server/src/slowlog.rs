@@ -4,9 +4,12 @@
 //! command with a large argument does not hold on to its memory. The caller decides which commands
 //! are slow enough, and whether a command may be shown at all (`AUTH` may not).
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_replication::NodeId;
+use serde::{Deserialize, Serialize};
 
 /// Maximum number of arguments that an entry keeps. For a longer command, the last one says how
 /// many are missing.
@@ -35,19 +38,27 @@ pub struct SlowTotals {
 }
 
 /// A slow command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlowCommand {
     /// Sequence number over all entries there ever were.
     pub id: u64,
-    /// Unix time when it ended, in seconds.
-    pub at_s: i64,
+    /// Unix time when it ended, in microseconds.
+    pub at_us: i64,
     pub duration_us: u64,
     /// The arguments, shortened.
     pub args: Vec<Vec<u8>>,
-    /// The client's address and port.
-    pub client_address: String,
-    /// The name that the client gave itself.
-    pub client_name: String,
+    pub client: SlowClient,
+}
+
+/// The client of a slow command.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlowClient {
+    /// Its address and port.
+    pub address: String,
+    /// The name that it gave itself.
+    pub name: String,
+    /// The node to which it is connected, unless that is the one with the log.
+    pub via: Option<u64>,
 }
 
 impl Slowlog {
@@ -57,19 +68,17 @@ impl Slowlog {
         &mut self,
         args: Args<'_>,
         duration_us: u64,
-        at_s: i64,
-        client_address: &str,
-        client_name: &str,
+        at_us: i64,
+        client: SlowClient,
         max_len: usize,
     ) -> Option<u64> {
         if max_len > 0 {
             self.entries.push_front(SlowCommand {
                 id: self.next_id,
-                at_s,
+                at_us,
                 duration_us,
                 args: shortened(args),
-                client_address: client_address.to_owned(),
-                client_name: client_name.to_owned(),
+                client,
             });
         }
         self.next_id += 1;
@@ -80,13 +89,13 @@ impl Slowlog {
         self.entries.front().map(|entry| entry.id)
     }
 
-    /// Completes an entry that so far names only the [node](via_node) of its client.
-    pub fn name_client(&mut self, id: u64, node: u64, address: String, name: &str) {
+    /// Completes an entry that so far names only the node of its client.
+    pub fn name_client(&mut self, id: u64, node: u64, address: String, name: String) {
         let found = self.entries.binary_search_by(|entry| id.cmp(&entry.id));
         if let Some(entry) = found.ok().map(|at| &mut self.entries[at])
-            && entry.client_name == via_node("", node)
+            && entry.client.via == Some(node)
         {
-            (entry.client_address, entry.client_name) = (address, via_node(name, node));
+            (entry.client.address, entry.client.name) = (address, name);
         }
     }
 
@@ -117,29 +126,51 @@ impl Slowlog {
     pub fn reset(&mut self) {
         self.entries.clear();
     }
+}
 
-    /// Writes the reply of `SLOWLOG GET` for the newest `count` entries.
-    pub fn write_get(&self, count: usize, encoder: &mut Encoder<'_>) {
-        let entries = self.newest(count);
-        encoder.array(entries.len());
-        for entry in entries {
-            encoder.array(6);
-            encoder.integer(entry.id as i64);
-            encoder.integer(entry.at_s);
-            encoder.integer(entry.duration_us as i64);
-            encoder.array(entry.args.len());
-            entry.args.iter().for_each(|arg| encoder.bulk(arg));
-            encoder.bulk(entry.client_address.as_bytes());
-            encoder.bulk(entry.client_name.as_bytes());
+impl SlowCommand {
+    /// Writes an element of the reply of `SLOWLOG GET`.
+    pub fn write(&self, out: &mut Encoder<'_>) {
+        out.array(6);
+        out.integer(self.id as i64);
+        out.integer(self.at_us / 1_000_000);
+        out.integer(self.duration_us as i64);
+        out.array(self.args.len());
+        self.args.iter().for_each(|arg| out.bulk(arg));
+        out.bulk(self.client.address.as_bytes());
+        let name = &self.client.name;
+        match self.client.via {
+            // Tools parse the address, so the node is not put there; and names have no spaces.
+            Some(node) => out.bulk(format!("{name} via node {node}").trim_start().as_bytes()),
+            None => out.bulk(name.as_bytes()),
         }
     }
 }
 
-/// Returns the name under which a client of another node is shown. Tools parse the address, so the
-/// node is not put there; and the names of clients have no spaces.
+/// Merges the logs of several nodes for a client of `own`, newest first. The ID of an entry becomes its
+/// time, so that it rises from entry to entry, and is the same through every node.
+///
+/// A command can be in the logs of its client's node and of every member that has run it. So equal
+/// commands of one node's clients are all taken from one log: that with most of them.
 #[must_use]
-pub fn via_node(name: &str, node: u64) -> String {
-    format!("{name} via node {node}").trim_start().to_owned()
+pub fn merged(logs: BTreeMap<NodeId, Vec<SlowCommand>>, own: NodeId) -> Vec<SlowCommand> {
+    let mut alike = BTreeMap::<_, BTreeMap<u64, Vec<SlowCommand>>>::new();
+    for (NodeId(node), entries) in logs {
+        for mut entry in entries {
+            let origin = entry.client.via.unwrap_or(node);
+            entry.client.via = Some(origin).filter(|it| *it != own.0);
+            entry.id = entry.at_us.unsigned_abs();
+            let by_log = alike.entry((origin, entry.args.clone())).or_default();
+            by_log.entry(node).or_default().push(entry);
+        }
+    }
+    let chosen = alike.into_iter().filter_map(|((origin, _), by_log)| {
+        let logs = by_log.into_iter();
+        logs.max_by_key(|(node, entries)| (entries.len(), *node == origin))
+    });
+    let mut all = Vec::from_iter(chosen.flat_map(|(_, entries)| entries));
+    all.sort_by_key(|it| Reverse(it.at_us));
+    all
 }
 
 /// Returns the name under which a client is shown whose command ran across these groups, if any.
@@ -197,7 +228,12 @@ mod tests {
             })
             .collect();
         let args = Args::new(buffer.as_bytes(), &ranges);
-        log.record(args, 15, 1_700_000_000, "127.0.0.1:5", "me", max_len);
+        let client = SlowClient {
+            address: "127.0.0.1:5".to_owned(),
+            name: "me".to_owned(),
+            via: None,
+        };
+        log.record(args, 15, 1_700_000_000_000_000, client, max_len);
     }
 
     #[test]
@@ -243,9 +279,37 @@ mod tests {
         let mut log = Slowlog::default();
         record(&mut log, &["GET", "k"], 10);
         let mut out = Vec::new();
-        log.write_get(10, &mut Encoder::new(&mut out, Protocol::Resp2));
+        let mut encoder = Encoder::new(&mut out, Protocol::Resp2);
+        encoder.array(log.len());
+        log.newest(10).for_each(|it| it.write(&mut encoder));
         let expected = "*1\r\n*6\r\n:0\r\n:1700000000\r\n:15\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n\
                         $11\r\n127.0.0.1:5\r\n$2\r\nme\r\n";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_command_that_several_nodes_have_logged_is_merged_into_one_entry() {
+        let entry = |name: &str, at_us, via| SlowCommand {
+            id: 0,
+            at_us,
+            duration_us: 1,
+            args: vec![name.into()],
+            client: SlowClient {
+                via,
+                ..SlowClient::default()
+            },
+        };
+        let of_leader = vec![
+            entry("late", 41, Some(2)),
+            entry("write", 30, None),
+            entry("write", 19, Some(2)),
+        ];
+        let of_follower = vec![entry("write", 31, Some(1)), entry("write", 20, None)];
+        let logs = [(NodeId(1), of_leader), (NodeId(2), of_follower)];
+        let shown = merged(logs.into(), NodeId(1)).into_iter();
+        assert_eq!(
+            Vec::from_iter(shown.map(|it| (it.id, it.client.via))),
+            [(41, Some(2)), (30, None), (20, Some(2))]
+        );
     }
 }

@@ -254,6 +254,8 @@ impl Feature {
     pub const OPEN_EXPORT_HASHES: Self = Self(Level::V9);
     /// The use of a limit includes the keys that move between groups.
     pub const LIMIT_RELOCATIONS: Self = Self(Level::V9);
+    /// A node answers the questions that an operator's command puts to all nodes.
+    pub const OPERATOR_QUESTIONS: Self = Self(Level::V9);
 
     // Level 9, in entries.
 

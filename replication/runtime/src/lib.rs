@@ -8,6 +8,7 @@
 //! * [`FileWriter`] keeps a slow disk from delaying what is in force already.
 //! * [`SendWindow`] limits the unacknowledged bytes of a bulk copy.
 //! * [`ticks`] times periodic work so that an idle node wakes rarely.
+//! * [`notices`] lets background work tell operators what it has done.
 //! * [`rare`] lets tests delay and fail the steps of protocols, and records rare states.
 //!
 //! Clippy forbids `thread::sleep` and bare threads in the other crates of the product.
@@ -21,6 +22,7 @@
 mod backoff;
 pub mod blocking;
 mod file_writer;
+pub mod notices;
 pub mod rare;
 mod scope;
 mod send_window;

@@ -9,6 +9,7 @@
 pub mod acl;
 pub mod backup;
 pub mod cluster_table;
+pub mod credentials;
 pub mod follow;
 pub mod node_client;
 pub mod rdb_input;

@@ -1,4 +1,4 @@
-//! The connection of `bailiwick import`, `export`, `follow` and `status` to a node: requests out,
+//! The connection of the tools, such as `bailiwick import` and `status`, to a node: requests out,
 //! replies back, in pipelines.
 
 use std::io;
@@ -10,8 +10,9 @@ use bailiwick_frame::{ErrorCode, put_request};
 use bailiwick_settings::config::{NodeLogin, PASSWORD_VARIABLE};
 use bailiwick_settings::tls::{TlsError, client};
 use rustls::ClientConnection;
+use serde::de::DeserializeOwned;
 
-use crate::redis_client::RedisClient;
+use crate::redis_client::{CONNECT_TIMEOUT, RedisClient};
 
 /// Port of an address that names none.
 const DEFAULT_PORT: u16 = 6379;
@@ -21,6 +22,9 @@ const THIS_MACHINE: &str = "127.0.0.1";
 
 /// Timeout for each step of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout for each step of a connection while there are other addresses to try.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for a reply. A node answers long before that, if only with an error.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -35,6 +39,9 @@ pub enum NodeError {
         address: String,
         source: io::Error,
     },
+    /// None of several nodes can be used.
+    #[error("no node answers: {}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("; "))]
+    NoneOfSeveral(Vec<Self>),
     /// A flag for TLS, or its file, cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -48,6 +55,24 @@ pub enum NodeError {
         /// The node's reply.
         reply: String,
     },
+}
+
+impl NodeError {
+    /// Whether the node has refused the user, so that a later try would not help.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            Self::Connection { .. } => false,
+            Self::NoneOfSeveral(errors) => errors.iter().all(Self::is_refusal),
+            Self::Tls(_) => true,
+            Self::Refused { reply, .. } => {
+                matches!(
+                    ErrorCode::of(reply),
+                    ErrorCode::NoAuth | ErrorCode::NoPerm | ErrorCode::WrongPass
+                )
+            }
+        }
+    }
 }
 
 /// A connection, whose errors name the node and what would help.
@@ -103,24 +128,68 @@ impl NodeClient {
     }
 
     /// Connects to `host:port`, `host`, `port` or `[address]:port`, and authenticates if there is a
-    /// user or a password. Each reply may take `timeout`.
+    /// user or a password. Each reply may take `timeout`. Of several addresses, it takes the first whose
+    /// node has loaded its data, or else the first that answers.
     pub fn open(login: &NodeLogin, timeout: Duration) -> Result<Self, NodeError> {
-        let (address, tls) = (&*login.address, login.tls.as_ref());
+        if !login.address.contains(',') {
+            return Self::open_at(login, &login.address, timeout, None);
+        }
+        let (mut loading, mut errors) = (None, Vec::new());
+        for address in login.address.split_terminator(',').map(str::trim) {
+            let probed = Self::open_at(login, address, timeout, Some(PROBE_TIMEOUT));
+            let probed = probed.and_then(|mut node| {
+                let reply = node.call(&[b"PING"])?;
+                node.client
+                    .set_read_timeout(timeout)
+                    .map_err(|it| node.broken(it))?;
+                Ok((node, reply))
+            });
+            match probed {
+                Ok((node, Resp2Frame::Error(reply)))
+                    if ErrorCode::of(&reply) == ErrorCode::Loading =>
+                {
+                    loading.get_or_insert(node);
+                }
+                Ok((node, _)) => return Ok(node),
+                Err(error @ NodeError::Tls(_)) => return Err(error),
+                Err(error) => errors.push(error),
+            }
+        }
+        loading.ok_or(NodeError::NoneOfSeveral(errors))
+    }
+
+    /// `patience` replaces all timeouts for connecting and reading.
+    fn open_at(
+        login: &NodeLogin,
+        address: &str,
+        timeout: Duration,
+        patience: Option<Duration>,
+    ) -> Result<Self, NodeError> {
         let failed = |source| NodeError::Connection {
             address: address.to_owned(),
             source,
         };
         let (host, port) = split_address(address).map_err(failed)?;
-        let session = tls.map(|tls| client::session(tls, host)).transpose()?;
-        let mut client = RedisClient::connect((host, port), timeout).map_err(failed)?;
+        let session = (login.tls.as_ref()).map(|tls| client::session(tls, host));
+        let session = session.transpose()?;
+        let connected =
+            RedisClient::connect_within((host, port), patience.unwrap_or(CONNECT_TIMEOUT), timeout);
+        let mut client = connected.map_err(failed)?;
         if let Some(session) = session {
-            encrypt(&mut client, session).map_err(failed)?;
-            client.set_read_timeout(timeout).map_err(failed)?;
+            encrypt(&mut client, session, patience.unwrap_or(HANDSHAKE_TIMEOUT)).map_err(failed)?;
         }
+        client
+            .set_read_timeout(patience.unwrap_or(timeout))
+            .map_err(failed)?;
         let address = address.to_owned();
         let mut node = Self { address, client };
         node.authenticate(login)?;
         Ok(node)
+    }
+
+    /// The address that it is connected to.
+    pub fn address(&self) -> &str {
+        &self.address
     }
 
     fn authenticate(&mut self, login: &NodeLogin) -> Result<(), NodeError> {
@@ -182,6 +251,14 @@ impl NodeClient {
         }
     }
 
+    /// Sends one request whose reply is JSON.
+    pub fn expect_json<T: DeserializeOwned>(&mut self, words: &[&[u8]]) -> Result<T, NodeError> {
+        let doing = String::from_utf8_lossy(&words[..2].join(&b' ')).into_owned();
+        let json = self.expect_bulk(&doing, words)?;
+        serde_json::from_slice(&json)
+            .map_err(|error| self.refused(&doing, format!("unreadable JSON: {error}")))
+    }
+
     /// Returns the error for a request that the node refuses.
     pub fn refused(&self, doing: &str, reply: impl Into<String>) -> NodeError {
         let mut reply = reply.into();
@@ -212,9 +289,13 @@ impl NodeClient {
     }
 }
 
-fn encrypt(client: &mut RedisClient, session: ClientConnection) -> io::Result<()> {
+fn encrypt(
+    client: &mut RedisClient,
+    session: ClientConnection,
+    timeout: Duration,
+) -> io::Result<()> {
     // A plain port of Redis may wait in silence for the rest of what it takes for a command.
-    client.set_read_timeout(HANDSHAKE_TIMEOUT)?;
+    client.set_read_timeout(timeout)?;
     client.encrypt(session).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => client::with_advice(error),
         kind => io::Error::new(kind, "no TLS handshake; --tls needs the node's tls-port"),

@@ -11,7 +11,7 @@ use bailiwick_replication::uninterrupted;
 use rustls::{ClientConnection, StreamOwned};
 
 /// Timeout for connecting.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Size of a read, unless a reply is longer.
 const READ_BYTES: usize = 64 * 1024;
@@ -33,12 +33,21 @@ pub struct RedisClient {
 impl RedisClient {
     /// Connects to the first of the addresses that answers. Reads and writes fail after `timeout`.
     pub fn connect(addresses: impl ToSocketAddrs, timeout: Duration) -> io::Result<Self> {
+        Self::connect_within(addresses, CONNECT_TIMEOUT, timeout)
+    }
+
+    /// The same, where each address has `patience` to answer.
+    pub(crate) fn connect_within(
+        addresses: impl ToSocketAddrs,
+        patience: Duration,
+        timeout: Duration,
+    ) -> io::Result<Self> {
         let mut opened = Err(io::Error::new(
             ErrorKind::NotFound,
             "the name has no address",
         ));
         for address in addresses.to_socket_addrs()? {
-            opened = opened.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
+            opened = opened.or_else(|_| TcpStream::connect_timeout(&address, patience));
         }
         let socket = opened?;
         socket.set_nodelay(true)?;

@@ -314,5 +314,7 @@ pub(super) fn note_failed_login(context: &NodeContext<'_>, name: &[u8]) {
         ),
         time_ms: clock::now_ms(),
     };
-    context.node.users.log.lock().add(entry);
+    context
+        .node
+        .note_denial(entry, client, context.command.name);
 }

@@ -239,6 +239,7 @@ pub(super) fn reset(context: &mut NodeContext<'_>) -> NodeOutcome {
     session.no_touch = false;
     session.redirects_all = false;
     session.is_atomic = true;
+    session.scope = None;
     *session.client.traceparent.lock() = None;
     session.client.reads.lock().max_age_ms = None;
     let user = context.node.users.default_user().clone();

@@ -8,12 +8,12 @@ use bailiwick_control::databases;
 use bailiwick_directory::cluster_file::Secret;
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_services::acl::UserChange;
-use bailiwick_settings::config::{Parameter, Section};
-use bailiwick_state_machine::commands::{CommandError, glob_matches, is_option, lookup};
+use bailiwick_settings::config::{ClusterValues, Parameter, Section};
+use bailiwick_state_machine::commands::{CommandError, Outcome, glob_matches, is_option};
 
 use super::{Flow, NodeContext, NodeOutcome};
-use crate::clients::Client;
-use crate::node::{Node, thresholds};
+use crate::node::{EVENT_CLASSES, Node, thresholds};
+use crate::session::Scope;
 
 const SECRET_FILE: &str = "cluster-secret-file";
 const RELOAD_INTERVAL: &str = "tls-auto-reload-interval";
@@ -51,23 +51,41 @@ fn shards_in_force(node: &Node) -> Option<usize> {
 }
 
 pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let thresholds = context.node.settings.thresholds_in(context.args.from(2))?;
-    let password = shared_password(context.node, context.args.from(2));
-    if thresholds.is_empty()
-        && password.is_none()
-        && !shares_events(context.node, &context.session.client, context.args.from(2))
-    {
-        change(context.node, context.args.from(2))?;
+    let (node, args) = (context.node.clone(), context.args.from(2));
+    let thresholds = node.settings.thresholds_in(args)?;
+    // The shards of one node are a cluster only in name, and their settings are those of its file.
+    let is_unified = context.covers_cluster()
+        && (node.settings.load().joining.shards == 1 || !node.other_nodes().is_empty());
+    let password = password_in(args).filter(|_| is_unified || node.users.shares_default());
+    let (mut shared, mut own) = (Vec::new(), Vec::from_iter(args.iter()));
+    if is_unified {
+        node.settings.check(args)?;
+        (shared, own) = divide(&own);
+        if !shared.is_empty() || password.is_some() {
+            context.check_rights(&["config cluster get name"])?;
+        }
+    }
+    let (shared, own) = (RequestBuf::of(shared), RequestBuf::of(own));
+    let shares_events = shares_events(context, own.get(0));
+    if thresholds.is_empty() && password.is_none() && shared.get(0).is_empty() && !shares_events {
+        change(&node, args)?;
         return context.ok();
     }
     // These are settings of the groups, which have to be asked.
-    let (node, client) = (context.node.clone(), context.session.client.clone());
-    let words = RequestBuf::of(context.args.from(2).iter());
+    let client = context.session.client.clone();
     context.blocking(move |out| {
         thresholds::change(&node, thresholds)?;
-        match shares_events(&node, &client, words.get(0)) {
-            true => node.share_event_classes(|| change(&node, words.get(0)))?,
-            false => change(&node, words.get(0))?,
+        if !shared.get(0).is_empty() {
+            set_for_cluster(&node, shared.get(0))?;
+        }
+        // Without a majority, this node must not be left with a password of its own.
+        let mut password = password;
+        if let Some(password) = password.take_if(|_| is_unified) {
+            node.change_users(&password, Some(&client))?;
+        }
+        match shares_events {
+            true => node.share_event_classes(|| change(&node, own.get(0)))?,
+            false => change(&node, own.get(0))?,
         }
         if let Some(password) = password {
             node.change_users(&password, Some(&client))?;
@@ -77,21 +95,38 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
-/// Returns the change of the cluster's default user that these settings imply, if any.
-fn shared_password(node: &Node, settings: Args<'_>) -> Option<UserChange> {
+/// Divides pairs of names and values into those for the cluster's table, and the others. Applications set
+/// event classes when they start, which must work without the root group.
+fn divide<'a>(words: &[&'a [u8]]) -> (Vec<&'a [u8]>, Vec<&'a [u8]>) {
+    let pairs = words.as_chunks::<2>().0.iter().copied();
+    let (shared, own): (Vec<_>, Vec<_>) = pairs.partition(|[name, value]| {
+        ClusterValues::can_have(name, value) && !name.eq_ignore_ascii_case(EVENT_CLASSES.as_bytes())
+    });
+    (shared.concat(), own.concat())
+}
+
+fn set_for_cluster(node: &Node, pairs: Args<'_>) -> Outcome {
+    node.change_cluster_settings(|values, revision| {
+        values.set(pairs, &node.settings.load_full(), revision)
+    })
+}
+
+/// Returns the change of the default user that these settings imply, if any.
+fn password_in(settings: Args<'_>) -> Option<UserChange> {
     let mut names = (0..settings.len()).step_by(2);
-    let at = names.find(|at| settings.arg(*at).eq_ignore_ascii_case(b"requirepass"))?;
-    let password = settings.get(at + 1).filter(|_| node.users.shares_default());
-    password.map(UserChange::of_requirepass)
+    let at = names.find(|at| is_option(settings, *at, "requirepass"))?;
+    settings.get(at + 1).map(UserChange::of_requirepass)
 }
 
 /// Whether the settings have event classes for all nodes. A client that takes them for one server may
 /// subscribe on any of them.
-fn shares_events(node: &Node, client: &Client, args: Args<'_>) -> bool {
-    node.shows_standalone(client)
-        && (0..args.len())
-            .step_by(2)
-            .any(|at| is_option(args, at, "notify-keyspace-events"))
+fn shares_events(context: &NodeContext<'_>, args: Args<'_>) -> bool {
+    let is_one_server = match context.session.scope {
+        Some(scope) => scope == Scope::Cluster,
+        None => context.node.shows_standalone(&context.session.client),
+    };
+    let mut names = (0..args.len()).step_by(2);
+    is_one_server && names.any(|at| is_option(args, at, EVENT_CLASSES))
 }
 
 /// Changes settings and what depends on them. If a file for TLS cannot be used, nothing changes.
@@ -140,7 +175,7 @@ fn use_peer_certificates(node: &Node) {
 pub(super) fn cluster(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, args) = (context.node.clone(), context.args);
     if is_option(args, 2, "get") {
-        check_rights(context, "get")?;
+        context.check_rights(&["config get name"])?;
         let values = node.settings.cluster_values().matching(args.from(3));
         let mut out = context.encoder();
         out.map(values.len());
@@ -154,13 +189,11 @@ pub(super) fn cluster(context: &mut NodeContext<'_>) -> NodeOutcome {
     if !is_set && !is_option(args, 2, "unset") {
         return Err(CommandError::Syntax);
     }
-    check_rights(context, "set")?;
+    context.check_rights(&["config set name value"])?;
     let words = RequestBuf::of(args.from(3).iter());
     context.blocking(move |out| {
         if is_set {
-            node.change_cluster_settings(|values, revision| {
-                values.set(words.get(0), &node.settings.load_full(), revision)
-            })?;
+            set_for_cluster(&node, words.get(0))?;
             out.ok();
         } else {
             let mut removed = 0;
@@ -172,18 +205,6 @@ pub(super) fn cluster(context: &mut NodeContext<'_>) -> NodeOutcome {
         }
         Ok(())
     })
-}
-
-/// Refuses for all nodes what the user may not do on one, as with `+config -config|set`.
-fn check_rights(context: &NodeContext<'_>, subcommand: &str) -> Result<(), CommandError> {
-    let request = RequestBuf::of([b"config", subcommand.as_bytes(), b"name", b"value"]);
-    let command = lookup(request.get(0)).expect("it is a command");
-    match context.session.login.denies(command, request.get(0)) {
-        None => Ok(()),
-        Some(_) => Err(CommandError::composed(format!(
-            "NOPERM this user has no permissions to run the 'config|{subcommand}' command"
-        ))),
-    }
 }
 
 pub(super) fn rewrite(context: &mut NodeContext<'_>) -> NodeOutcome {

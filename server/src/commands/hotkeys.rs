@@ -2,60 +2,118 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_frame::Args;
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::commands::{CommandError, is_option};
+use serde::{Deserialize, Serialize};
 
-use super::{Flow, NodeContext, NodeOutcome};
-use crate::hotkeys::HotkeysOptions;
+use super::{NO_THREAD, NodeContext, NodeOutcome};
+use crate::hotkeys::{HotkeysOptions, TrackingFigures};
+use crate::node::Node;
+use crate::node::all_nodes::{Gap, Question};
 
 const IN_PROGRESS: CommandError =
     CommandError::text("ERR hotkey tracking session already in progress");
+const NOT_STOPPED: CommandError =
+    CommandError::text("ERR hotkey tracking session in progress, stop tracking first");
 /// Position of the first metric.
 const METRICS_AT: usize = 4;
+
+/// A node's part in `HOTKEYS START`, `STOP` or `RESET`. It answers whether that has changed anything.
+#[derive(Serialize, Deserialize)]
+pub(super) enum ChangeTracking {
+    Start(HotkeysOptions),
+    Stop,
+    Reset,
+}
+
+/// A node's part in `HOTKEYS GET`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GetFigures;
+
+impl Question for ChangeTracking {
+    const NAME: &str = "change-tracking";
+    type Answer = bool;
+
+    fn answer(&self, node: &Arc<Node>) -> Result<bool, CommandError> {
+        match self {
+            Self::Start(options) if !node.hotkeys.start(options.clone()) => Err(IN_PROGRESS),
+            Self::Start(_) if node.attend_tracking().is_err() => {
+                node.hotkeys.stop();
+                Err(NO_THREAD)
+            }
+            Self::Stop if !node.hotkeys.stop() => Ok(false),
+            Self::Stop => {
+                node.order_reads();
+                Ok(true)
+            }
+            Self::Reset if !node.hotkeys.reset() => Err(NOT_STOPPED),
+            Self::Start(_) | Self::Reset => Ok(true),
+        }
+    }
+}
+
+impl Question for GetFigures {
+    const NAME: &str = "tracking-figures";
+    type Answer = Option<TrackingFigures>;
+
+    fn answer(&self, node: &Arc<Node>) -> Result<Self::Answer, CommandError> {
+        Ok(node.hotkeys.figures())
+    }
+}
 
 pub(super) fn start(context: &mut NodeContext<'_>) -> NodeOutcome {
     let node = context.node;
     if node.hotkeys.status().is_some_and(|status| status.is_active) {
         return Err(IN_PROGRESS);
     }
-    let options = parse(context.args, context.session.port.is_for_clusters())?;
-    if !node.hotkeys.start(options) {
-        return Err(IN_PROGRESS);
-    }
-    if node.attend_tracking().is_err() {
-        node.hotkeys.stop();
-        return Err(CommandError::text(
-            "ERR the system has no room for another thread",
-        ));
-    }
-    context.ok()
+    let mut options = parse(context.args, context.session.port.is_for_clusters())?;
+    options.is_shared = context.covers_cluster();
+    change(ChangeTracking::Start(options), context)
 }
 
-pub(super) fn stop(context: &mut NodeContext<'_>) -> NodeOutcome {
-    if !context.node.hotkeys.stop() {
-        context.encoder().null();
-        return Ok(Flow::Continue);
-    }
-    context.node.order_reads();
-    context.ok()
-}
-
-pub(super) fn reset(context: &mut NodeContext<'_>) -> NodeOutcome {
-    match context.node.hotkeys.reset() {
-        true => context.ok(),
-        false => Err(CommandError::text(
-            "ERR hotkey tracking session in progress, stop tracking first",
-        )),
-    }
+pub(super) fn change(change: ChangeTracking, context: &mut NodeContext<'_>) -> NodeOutcome {
+    context.change_nodes(change, |answers, out| {
+        match answers.contains(&true) {
+            true => out.ok(),
+            false => out.null(),
+        }
+        Ok(())
+    })
 }
 
 pub(super) fn get(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let node = context.node;
-    node.hotkeys.write_get(&mut context.encoder());
-    Ok(Flow::Continue)
+    let (node, covers_cluster) = (context.node.clone(), context.covers_cluster());
+    context.ask_nodes(GetFigures, move |answers, out| {
+        let (mut sum, mut missing) = (None::<TrackingFigures>, answers.missing);
+        let mut absent = Vec::new();
+        for (id, figures) in answers.given {
+            match figures {
+                Some(more) if more.is_shared() || !covers_cluster => {
+                    sum = Some(match sum {
+                        Some(sum) => sum.plus(more),
+                        None => more,
+                    });
+                }
+                _ => absent.push(id),
+            }
+        }
+        // Without a shared tracking, the node may have one of its own.
+        match sum {
+            Some(_) => absent
+                .iter()
+                .for_each(|id| missing.add(*id, Gap::NotTracking)),
+            None => sum = node.hotkeys.figures(),
+        }
+        match (sum, missing.describe(&node)) {
+            (Some(sum), missing) => sum.write(missing, out),
+            (None, _) => out.null(),
+        }
+        Ok(())
+    })
 }
 
 fn parse(args: Args<'_>, has_slots: bool) -> Result<HotkeysOptions, CommandError> {
@@ -86,6 +144,7 @@ fn parse(args: Args<'_>, has_slots: bool) -> Result<HotkeysOptions, CommandError
         duration: None,
         sample_ratio: 1,
         slots: BTreeSet::new(),
+        is_shared: false,
     };
     if !options.by_time && !options.by_bytes {
         return Err(CommandError::text(

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 
 use bailiwick_frame::Encoder;
 
-use super::info::keyspace::{self, Detail};
 use super::info::state::{Memory, client_bytes};
 use super::info::{human, ratio};
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
+use crate::node::key_counts::{self, Detail};
 
 /// Below this size there is too little data for meaningful ratios.
 const SMALL_BYTES: u64 = 5 << 20;
@@ -90,7 +90,7 @@ fn write_stats(node: &Node, encoder: &mut Encoder<'_>) {
             Integer(resident.saturating_sub(memory.needed())),
         ),
     ];
-    let databases = keyspace::databases(node, Detail::Structure);
+    let databases = key_counts::of_node(node, Detail::Structure);
     encoder.map(before.len() + databases.len() + after.len());
     write_figures(&before, encoder);
     for (number, size) in databases {

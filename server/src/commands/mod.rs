@@ -4,9 +4,10 @@
 //! command does not touch sockets or do long work itself, but requests it with [`Pending`].
 
 mod acl;
+mod audit;
 mod basic;
 mod client;
-mod cluster;
+pub(crate) mod cluster;
 mod config;
 pub mod copies;
 mod debug;
@@ -14,6 +15,7 @@ mod docs;
 mod group;
 mod hotkeys;
 mod info;
+pub(crate) mod key_patterns;
 mod memory;
 mod monitoring;
 mod prefix;
@@ -21,8 +23,10 @@ mod pubsub;
 pub mod remote;
 mod replicaof;
 mod route;
+mod scope;
 mod sentinel;
 mod server;
+mod slowlog;
 mod snapshot;
 
 use std::sync::Arc;
@@ -32,17 +36,19 @@ pub use client::line::line as client_line;
 pub(crate) use debug::RoutedBatch;
 pub use sentinel::SentinelView;
 
-use bailiwick_frame::{Args, Encoder};
+use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_group::group::Group;
 use bailiwick_group::proposal::{Item, Target};
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, NodeCommand, Outcome, WantedCopies, self_test_sketches, write_modules,
+    CommandError, CommandRef, NodeCommand, Outcome, WantedCopies, lookup, self_test_sketches,
+    write_modules,
 };
 
 use crate::node::Node;
 use crate::pubsub::SubscriptionKind;
 use crate::session::Session;
 use copies::Copies;
+use hotkeys::ChangeTracking;
 
 /// The next step of a connection after a node command.
 pub enum Flow {
@@ -141,6 +147,21 @@ impl NodeContext<'_> {
         self.node.core.group().cloned().ok_or(CommandError::Loading)
     }
 
+    /// Refuses a user who may not run these commands, which do or show the same as this one.
+    fn check_rights(&self, lines: &[&str]) -> Outcome {
+        for line in lines {
+            let request = RequestBuf::of(line.split(' ').map(str::as_bytes));
+            let command = lookup(request.get(0)).expect("it is a command");
+            if self.session.login.denies(command, request.get(0)).is_some() {
+                return Err(CommandError::composed(format!(
+                    "NOPERM this user has no permissions to run the '{}' command",
+                    command.full_name()
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the error for an unknown subcommand or a wrong number of arguments.
     fn subcommand_error(&self) -> CommandError {
         let shown = self.args.get(1).unwrap_or_default();
@@ -156,12 +177,23 @@ impl NodeContext<'_> {
     }
 }
 
+/// The error of a command that needs a thread of its own.
+pub(crate) const NO_THREAD: CommandError =
+    CommandError::text("ERR the system has no room for another thread");
+
 /// Maximum number of bytes of a client's argument that an error repeats.
 const SHOWN_MAX_BYTES: usize = 128;
 
 /// Runs a node command. Commands about transactions do not come here: the connection runs them
 /// itself.
 pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
+    match audit::is_recorded(which, context) {
+        true => audit::record(which, context, dispatch),
+        false => dispatch(which, context),
+    }
+}
+
+fn dispatch(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
     use NodeCommand as C;
     match which {
         C::AclCat
@@ -187,17 +219,17 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::Monitor => Ok(Flow::Pending(Pending::Monitor)),
         C::ClientId => client::id(context),
         C::ClientInfo => client::info(context),
-        C::ClientList => client::list(context),
+        C::ClientList => client::control::list(context),
         C::ClientSetname => client::set_name(context),
         C::ClientGetname => client::get_name(context),
         C::ClientSetinfo => client::set_info(context),
-        C::ClientKill => client::kill(context),
-        C::ClientPause => client::pause(context),
-        C::ClientUnpause => client::unpause(context),
+        C::ClientKill => client::control::kill(context),
+        C::ClientPause => client::control::pause(context),
+        C::ClientUnpause => client::control::unpause(context),
         C::ClientNoEvict => client::no_evict(context),
         C::ClientNoTouch => client::no_touch(context),
         C::ClientReply => client::reply(context),
-        C::ClientUnblock => client::unblock(context),
+        C::ClientUnblock => client::control::unblock(context),
         C::ClientGetredir => client::tracking::redirection(context),
         C::ClientTrackinginfo => client::tracking::describe(context),
         C::ClientTracking => client::tracking::track(context),
@@ -243,10 +275,16 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::ClusterSlotStats => cluster::slot_stats::slot_stats(context),
         C::ClusterTransactions => cluster::transactions::transactions(context),
         C::ClusterStatus => cluster::status::status(context),
+        C::ClusterActivity => cluster::activity::activity(context),
+        C::ClusterTrends => cluster::activity::trends(context),
+        C::ClusterCredentials => cluster::credentials::credentials(context),
+        C::ClusterEvents => cluster::events::events(context),
+        C::ClusterStop => cluster::stop::stop(context),
         C::Sentinel => sentinel::sentinel(context),
         C::RouteExplain => route::explain(context),
         C::RouteAtomic => route::atomic(context),
         C::RouteMode => route::mode(context),
+        C::RouteScope => route::scope(context),
         C::RouteToken => route::token(context),
         C::GroupList => group::list::list(context),
         C::GroupInfo => group::info::info(context),
@@ -302,15 +340,16 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::Shutdown => server::shutdown(context),
         C::MemoryStats => memory::stats(context),
         C::MemoryDoctor => memory::doctor(context),
+        C::MemoryPatterns => key_patterns::patterns(context),
         C::MemoryPurge => memory::purge(context),
         C::MemoryMallocStats => memory::allocator_stats(context),
         C::HotkeysGet => hotkeys::get(context),
-        C::HotkeysReset => hotkeys::reset(context),
+        C::HotkeysReset => hotkeys::change(ChangeTracking::Reset, context),
         C::HotkeysStart => hotkeys::start(context),
-        C::HotkeysStop => hotkeys::stop(context),
-        C::SlowlogGet => monitoring::slowlog_get(context),
-        C::SlowlogLen => monitoring::slowlog_len(context),
-        C::SlowlogReset => monitoring::slowlog_reset(context),
+        C::HotkeysStop => hotkeys::change(ChangeTracking::Stop, context),
+        C::SlowlogGet => slowlog::get(context),
+        C::SlowlogLen => slowlog::len(context),
+        C::SlowlogReset => slowlog::reset(context),
         C::LatencyLatest => monitoring::latest(context),
         C::LatencyHistory => monitoring::history(context),
         C::LatencyReset => monitoring::reset(context),

@@ -1,44 +1,10 @@
-//! SLOWLOG and LATENCY: reports about slow operations.
+//! LATENCY: reports about slow operations.
 
-use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_settings::clock;
-use bailiwick_state_machine::commands::{self, CommandError, CommandRef};
+use bailiwick_state_machine::commands::{self, CommandRef};
 
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::stats::CommandTotals;
-
-/// Default number of entries that SLOWLOG GET shows.
-const SLOWLOG_DEFAULT_COUNT: usize = 10;
-
-pub(super) fn slowlog_get(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let args = context.args;
-    let count = match args.len() {
-        2 => SLOWLOG_DEFAULT_COUNT,
-        3 => match parse_canonical_int(args.arg(2)) {
-            Some(-1) => usize::MAX,
-            Some(count @ 0..) => count as usize,
-            _ => {
-                let text = "ERR count should be greater than or equal to -1";
-                return Err(CommandError::text(text));
-            }
-        },
-        _ => return Err(context.subcommand_error()),
-    };
-    let node = context.node;
-    node.slowlog.lock().write_get(count, &mut context.encoder());
-    Ok(Flow::Continue)
-}
-
-pub(super) fn slowlog_len(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let len = context.node.slowlog.lock().len();
-    context.encoder().integer(len as i64);
-    Ok(Flow::Continue)
-}
-
-pub(super) fn slowlog_reset(context: &mut NodeContext<'_>) -> NodeOutcome {
-    context.node.slowlog.lock().reset();
-    context.ok()
-}
 
 pub(super) fn latest(context: &mut NodeContext<'_>) -> NodeOutcome {
     let node = context.node;

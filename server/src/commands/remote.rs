@@ -30,7 +30,7 @@ pub fn attach(node: &Arc<Node>, host: &Arc<Host>) -> Arc<RemoteCalls> {
 }
 
 /// Writes the reply; nothing if this node is the wrong one to ask. Blocks.
-fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome {
+fn answer(node: &Arc<Node>, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome {
     let member_of = |id| {
         let group = node.core.group_replicas.get(id);
         group.filter(|group| group.standing().takes_part())
@@ -123,6 +123,7 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
                 out.bulk(&query.count_in(node.pubsub.subscription_table()).encode());
             }
         }
+        RemoteRequest::Question(message) => super::scope::answer(node, &message, out)?,
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),
         RemoteRequest::Room {
             memory_bytes,

@@ -14,6 +14,7 @@ use super::prefix::open_info;
 use super::prefix::{Row, children};
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
+use crate::session::Scope;
 
 /// Id of a node without a cluster.
 const ONLY_NODE: NodeId = NodeId(1);
@@ -214,6 +215,21 @@ pub(super) fn atomic(context: &mut NodeContext<'_>) -> NodeOutcome {
             ));
         }
     };
+    context.ok()
+}
+
+/// `ROUTE SCOPE NODE|CLUSTER`.
+pub(super) fn scope(context: &mut NodeContext<'_>) -> NodeOutcome {
+    context.session.scope = Some(match &*context.args.arg(2).to_ascii_lowercase() {
+        b"node" => Scope::Node,
+        b"cluster" => Scope::Cluster,
+        _ => {
+            return Err(CommandError::text(
+                "ERR expected node (commands such as CLIENT LIST and CONFIG SET concern this node) or \
+                 cluster (they concern all nodes)",
+            ));
+        }
+    });
     context.ok()
 }
 

@@ -14,6 +14,7 @@ use bailiwick_settings::config::CertificateUser;
 use bailiwick_state_machine::acl::{Denied, Reason, refusal};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, find};
 
+use super::measure::audit::AuditedWrites;
 use super::transaction::is_exec;
 use super::wire::renaming::unmarked;
 use crate::clients::{Client, ClientFlag, bump};
@@ -30,6 +31,7 @@ pub(super) struct Caller {
     pub(super) node: Arc<Node>,
     pub(super) client: Arc<Client>,
     pub(super) session: Session,
+    pub(super) audited: AuditedWrites,
 }
 
 impl Drop for Caller {
@@ -192,7 +194,7 @@ impl Caller {
             client: client_line(&self.client, clock::monotonic_ms(), Some(&name)),
             time_ms: clock::now_ms(),
         };
-        node.users.log.lock().add(entry);
+        node.note_denial(entry, &self.client, &name);
     }
 
     /// Makes the client the user whom its certificate names, if the settings say so. Without such a
@@ -219,7 +221,7 @@ impl Caller {
             client: client_line(&self.client, now_ms, None),
             time_ms: clock::now_ms(),
         };
-        node.users.log.lock().add(entry);
+        node.note_denial(entry, &self.client, "certificate");
         !is_known
     }
 }

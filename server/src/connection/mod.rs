@@ -142,6 +142,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
             node: worker.node.clone(),
             client: client.clone(),
             session,
+            audited: measure::audit::AuditedWrites::default(),
         },
         proposal: ProposalSlot::new(proposal),
         admission: Admission::default(),

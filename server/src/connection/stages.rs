@@ -28,6 +28,7 @@ use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Handle
 
 use super::admission::{self, Obstacle};
 use super::caller::Caller;
+use super::measure::audit;
 use super::measure::hot_keys::count_keys;
 use super::measure::monitors::is_monitored;
 use super::measure::trace::sets_traceparent;
@@ -229,9 +230,7 @@ impl Connection {
         if !is_behind && is_monitored(caller) {
             self.observers.show_next(caller, at, command, args);
         }
-        caller
-            .node
-            .audit_flush(&caller.client, command, caller.session.database);
+        audit::begin(caller, command);
 
         match course {
             Ok(Course::Keyed(target)) => self.run_keyed(pass, target, command),

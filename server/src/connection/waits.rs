@@ -9,6 +9,7 @@ use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, NodeC
 use bailiwick_state_machine::state::replace_reply;
 
 use super::blocking::{self, BlockedClient};
+use super::measure::monitors;
 use super::pushes::leave_moved_channels;
 use super::routing::resolve::resolve_prefixes;
 use super::transaction::watch;
@@ -157,11 +158,9 @@ impl Connection {
                 Ok(())
             }
             Pending::Monitor => {
-                if !client.has(ClientFlag::Monitor) {
-                    client.set(ClientFlag::Monitor, true);
-                    caller.node.monitors.add(client, &caller.node.attention);
-                }
-                Encoder::new(&mut self.proposal.outcome.replies, caller.session.protocol).ok();
+                let begun = Box::pin(monitors::begin(caller)).await;
+                let reply = caller.reply_of(command, begun.map(|()| b"+OK\r\n".to_vec()));
+                self.proposal.outcome.replies.extend(reply);
                 Ok(())
             }
             // Boxed, so that the task of every connection stays small.

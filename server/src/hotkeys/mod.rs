@@ -4,8 +4,13 @@
 //! tracking would miss the reads that followers answer. So a leader *orders* the other members to
 //! count these, and they report (`node::diagnostics`).
 //!
+//! In a *shared* tracking, all nodes count, and their figures are added up. Each command then counts
+//! only on the nodes that have a [`Part`] of their own in it.
+//!
 //! While nothing is counted, callers only check [`Hotkeys::is_on`], once for a batch of requests.
 
+mod figures;
+mod sample;
 mod top_keys;
 mod tracking;
 mod usage;
@@ -15,15 +20,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bailiwick_frame::{Args, Encoder};
+use bailiwick_frame::Args;
 use bailiwick_group::group::profiler::Profiler;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandRef;
 use parking_lot::Mutex;
 
+pub use figures::TrackingFigures;
+pub use sample::BusyKeys;
 pub use tracking::{CpuMillis, HotkeysOptions};
 pub use usage::{ReadReport, Usage};
 
+use sample::KeySample;
 use tracking::KeyTracking;
 use usage::KeyRankings;
 
@@ -33,6 +41,17 @@ const ORDER_LASTS: Duration = Duration::from_secs(3);
 const MAX_ORDERS: usize = 16;
 /// Number of keys in a report, for each metric.
 const REPORTED_KEYS: usize = 128;
+
+/// What a node has to do with a command that it counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The client is connected to it.
+    Gateway,
+    /// It has run the command for a gateway that cannot time it.
+    Executor,
+    /// It has run the command too.
+    Replica,
+}
 
 /// All counting by key on a node.
 pub struct Hotkeys {
@@ -45,6 +64,7 @@ pub struct Hotkeys {
 struct HotkeysState {
     tracking: Option<KeyTracking>,
     orders: BTreeMap<NodeId, ReadOrder>,
+    samples: BTreeMap<u64, KeySample>,
 }
 
 /// A leader's order to count the reads in its groups, with the counts since the last report.
@@ -61,6 +81,7 @@ struct ReadOrder {
 pub struct TrackingStatus {
     pub id: u64,
     pub is_active: bool,
+    pub is_shared: bool,
     /// Time that the counting itself has taken.
     pub overhead: Duration,
 }
@@ -91,7 +112,8 @@ impl Hotkeys {
         }
         state.orders.retain(|_, order| now < order.until);
         let result = act(state, now);
-        let is_on = state.active().is_some() || !state.orders.is_empty();
+        let is_on =
+            state.active().is_some() || !state.orders.is_empty() || !state.samples.is_empty();
         // All threads read the flag, so it is written only when it changes.
         if is_on != self.is_on() {
             self.profiler.counts_keys.store(is_on, Ordering::Relaxed);
@@ -103,10 +125,10 @@ impl Hotkeys {
     #[cold]
     pub fn count(
         &self,
-        command: CommandRef,
-        args: Args<'_>,
+        (command, args): (CommandRef, Args<'_>),
         usage: Usage,
         read_in: Option<GroupId>,
+        part: Part,
     ) {
         let keys: Vec<_> = command
             .keys
@@ -123,8 +145,11 @@ impl Hotkeys {
                     order.rankings.add(&keys, usage);
                 }
             }
+            if part == Part::Gateway {
+                state.samples.values_mut().for_each(|it| it.add(&keys));
+            }
             if let Some(tracking) = state.active() {
-                tracking.count(&keys, usage);
+                tracking.count(&keys, usage, part);
                 tracking.overhead += began.elapsed();
             }
         });
@@ -166,17 +191,25 @@ impl Hotkeys {
             state.tracking.as_ref().map(|tracking| TrackingStatus {
                 id: tracking.id,
                 is_active: tracking.is_active(),
+                is_shared: tracking.options.is_shared,
                 overhead: tracking.overhead,
             })
         })
     }
 
-    /// Writes the reply of `HOTKEYS GET`.
-    pub fn write_get(&self, out: &mut Encoder<'_>) {
-        self.with_state(|state, _| match &state.tracking {
-            Some(tracking) => tracking.write((self.cpu_time)(), out),
-            None => out.null(),
-        });
+    /// Returns the counts of the tracking, if there is one.
+    #[must_use]
+    pub fn figures(&self) -> Option<TrackingFigures> {
+        self.with_state(|state, _| Some(state.tracking.as_ref()?.figures((self.cpu_time)())))
+    }
+
+    /// Counts the requests of this node's clients by key while `wait` runs, apart from any tracking.
+    pub fn sample(&self, wait: impl FnOnce()) -> BusyKeys {
+        let (id, began) = (fastrand::u64(..), Instant::now());
+        self.with_state(|state, _| state.samples.insert(id, KeySample::default()));
+        wait();
+        let sample = self.with_state(|state, _| state.samples.remove(&id));
+        sample.unwrap_or_default().rates(began.elapsed())
     }
 
     /// Takes a leader's order, which without groups ends the counting. Returns what was counted

@@ -5,12 +5,28 @@
 //!
 //! Invariant: a sum is never too high, and too low by at most 2 / [`MAX_KEYS`] of all that was added.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
 
 /// Maximum number of keys in a table.
 const MAX_KEYS: usize = 2048;
 /// Keys are told apart by this many bytes at their start.
 const KEY_BYTES_MAX: usize = 1024;
+
+/// Keys with their sums, the largest first.
+pub type Ranking = Vec<(Vec<u8>, u64)>;
+
+/// Joins rankings, in which a key may occur several times.
+pub(super) fn add_up(rankings: impl IntoIterator<Item = Ranking>) -> Ranking {
+    let mut sums = BTreeMap::<_, u64>::new();
+    for (key, amount) in rankings.into_iter().flatten() {
+        let sum = sums.entry(key).or_default();
+        *sum = sum.saturating_add(amount);
+    }
+    let mut all = Vec::from_iter(sums);
+    all.sort_by_key(|it| Reverse(it.1));
+    all
+}
 
 #[derive(Default)]
 pub(super) struct TopKeys(HashMap<Box<[u8]>, KeyTally>);
@@ -61,9 +77,9 @@ impl TopKeys {
     }
 
     /// Returns up to `count` keys with their sums, the largest first.
-    pub(super) fn top(&self, count: usize) -> Vec<(Vec<u8>, u64)> {
+    pub(super) fn top(&self, count: usize) -> Ranking {
         let mut all: Vec<_> = self.0.iter().map(|(key, tally)| (key, tally.sum)).collect();
-        all.sort_unstable_by_key(|&(key, sum)| (std::cmp::Reverse(sum), key));
+        all.sort_unstable_by_key(|&(key, sum)| (Reverse(sum), key));
         let top = all.into_iter().take(count);
         top.map(|(key, sum)| (key.to_vec(), sum)).collect()
     }

@@ -1,18 +1,20 @@
-//! The counts from one `HOTKEYS START` on, and the reply that shows them.
+//! The counts from one `HOTKEYS START` on.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use bailiwick_frame::Encoder;
 use bailiwick_keyspace::hash_slot::slot_of;
 use bailiwick_settings::clock::now_ms;
+use serde::{Deserialize, Serialize};
 
 use super::usage::{KeyRankings, ReadReport, Usage};
+use super::{Part, TrackingFigures};
 
-const LAST_SLOT: u16 = 16_383;
+/// Number of keys in the figures of one node. A key that is first in their sum need not be first on any.
+const FIGURES_KEYS: usize = 256;
 
 /// The options of `HOTKEYS START`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HotkeysOptions {
     pub by_time: bool,
     pub by_bytes: bool,
@@ -23,6 +25,8 @@ pub struct HotkeysOptions {
     pub sample_ratio: u32,
     /// Empty for all slots.
     pub slots: BTreeSet<u16>,
+    /// True if all nodes count.
+    pub is_shared: bool,
 }
 
 /// Processor time of the process in user code and in the kernel, in milliseconds.
@@ -31,7 +35,7 @@ pub type CpuMillis = [u64; 2];
 pub(super) struct KeyTracking {
     /// Differs from that of earlier trackings, also in earlier runs of the node.
     pub(super) id: u64,
-    options: HotkeysOptions,
+    pub(super) options: HotkeysOptions,
     started: Instant,
     started_ms: i64,
     cpu_before: CpuMillis,
@@ -86,7 +90,12 @@ impl KeyTracking {
     }
 
     /// Counts a command with these keys, of which there is at least one.
-    pub(super) fn count(&mut self, keys: &[&[u8]], usage: Usage) {
+    pub(super) fn count(&mut self, keys: &[&[u8]], mut usage: Usage, part: Part) {
+        match part {
+            Part::Executor if self.options.is_shared => usage.bytes = 0,
+            Part::Replica if self.options.is_shared => return,
+            _ => {}
+        }
         self.all += usage;
         if !self.selects(keys[0]) {
             return;
@@ -120,95 +129,19 @@ impl KeyTracking {
         self.sampled += selected / ratio;
     }
 
-    /// Writes the reply of `HOTKEYS GET`.
-    pub(super) fn write(&self, cpu: CpuMillis, out: &mut Encoder<'_>) {
-        let options = &self.options;
+    pub(super) fn figures(&self, cpu: CpuMillis) -> TrackingFigures {
         let (duration, cpu) = self.ended.unwrap_or_else(|| (self.started.elapsed(), cpu));
-        let has_slots = !options.slots.is_empty();
-        let has_samples = has_slots && options.sample_ratio > 1;
-        let micros = |usage: Usage| usage.nanos.div_ceil(1000);
-        let cpu_ms = |at: usize| cpu[at].saturating_sub(self.cpu_before[at]);
-        let figures = [
-            (
-                has_samples,
-                "sampled-commands-selected-slots-us",
-                micros(self.sampled),
-            ),
-            (
-                has_slots,
-                "all-commands-selected-slots-us",
-                micros(self.selected),
-            ),
-            (true, "all-commands-all-slots-us", micros(self.all)),
-            (
-                has_samples,
-                "net-bytes-sampled-commands-selected-slots",
-                self.sampled.bytes,
-            ),
-            (
-                has_slots,
-                "net-bytes-all-commands-selected-slots",
-                self.selected.bytes,
-            ),
-            (true, "net-bytes-all-commands-all-slots", self.all.bytes),
-            (
-                true,
-                "collection-start-time-unix-ms",
-                self.started_ms.unsigned_abs(),
-            ),
-            (true, "collection-duration-ms", duration.as_millis() as u64),
-            (options.by_time, "total-cpu-time-user-ms", cpu_ms(0)),
-            (options.by_time, "total-cpu-time-sys-ms", cpu_ms(1)),
-            (options.by_bytes, "total-net-bytes", self.sampled.bytes),
-        ];
-        let figures = figures.iter().filter(|(is_shown, ..)| *is_shown);
-        let rankings = [
-            (
-                options.by_time,
-                "by-cpu-time-us",
-                &self.rankings.by_time,
-                1000,
-            ),
-            (options.by_bytes, "by-net-bytes", &self.rankings.by_bytes, 1),
-        ];
-        let rankings = rankings.iter().filter(|(is_shown, ..)| *is_shown);
-        out.array(1);
-        out.map(3 + figures.clone().count() + rankings.clone().count());
-        out.bulk(b"tracking-active");
-        out.integer(self.is_active().into());
-        out.bulk(b"sample-ratio");
-        out.integer(options.sample_ratio.into());
-        out.bulk(b"selected-slots");
-        write_slots(&options.slots, out);
-        for (_, name, value) in figures {
-            out.bulk(name.as_bytes());
-            out.integer(*value as i64);
+        TrackingFigures {
+            options: self.options.clone(),
+            is_active: self.is_active(),
+            started_ms: self.started_ms,
+            duration,
+            cpu_ms: [0, 1].map(|at| cpu[at].saturating_sub(self.cpu_before[at])),
+            all: self.all,
+            selected: self.selected,
+            sampled: self.sampled,
+            by_time: self.rankings.by_time.top(FIGURES_KEYS),
+            by_bytes: self.rankings.by_bytes.top(FIGURES_KEYS),
         }
-        for (_, name, keys, unit) in rankings {
-            let top = keys.top(options.count);
-            out.bulk(name.as_bytes());
-            out.array(2 * top.len());
-            for (key, sum) in top {
-                out.bulk(&key);
-                out.integer(sum.div_ceil(*unit) as i64);
-            }
-        }
-    }
-}
-
-/// Writes slots as ranges; a slot without neighbours is a range of one number.
-fn write_slots(slots: &BTreeSet<u16>, out: &mut Encoder<'_>) {
-    let mut ranges = Vec::from_iter(slots.is_empty().then_some([0, LAST_SLOT]));
-    for &slot in slots {
-        match ranges.last_mut() {
-            Some([_, last]) if *last + 1 == slot => *last = slot,
-            _ => ranges.push([slot, slot]),
-        }
-    }
-    out.array(ranges.len());
-    for range in ranges {
-        let ends = &range[..if range[0] == range[1] { 1 } else { 2 }];
-        out.array(ends.len());
-        ends.iter().for_each(|slot| out.integer((*slot).into()));
     }
 }

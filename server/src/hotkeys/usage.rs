@@ -3,11 +3,12 @@
 use std::ops::{AddAssign, Div};
 
 use bailiwick_frame::Args;
+use serde::{Deserialize, Serialize};
 
 use super::top_keys::TopKeys;
 
 /// Time of execution, and bytes of requests and replies.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub nanos: u64,
     pub bytes: u64,

@@ -149,14 +149,15 @@ fn log_denial(peer: &HttpPeer, reason: Reason, object: &[u8], name: &str) {
     let now_ms = clock::monotonic_ms();
     let (address, local) = (peer.address.to_string(), peer.local_address.to_string());
     let client = Client::new(0, address, local, -1, now_ms);
-    peer.node().users.log.lock().add(acl::AclLogEntry {
+    let entry = acl::AclLogEntry {
         reason,
         context: acl::AclLogContext::Toplevel,
         object: object.to_vec(),
         username: name.to_owned(),
         client: client_line(&client, now_ms, None),
         time_ms: clock::now_ms(),
-    });
+    };
+    peer.node().note_denial(entry, &client, "http");
 }
 
 fn split_at(bytes: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {

@@ -1,43 +1,33 @@
-//! Log lines for the commands that an operator may have to undo.
+//! Log lines and events for the commands that an operator may have to undo, and for denials.
 
 use std::time::Duration;
 
+use bailiwick_services::acl::AclLogEntry;
 use bailiwick_services::backup::undo_moment;
+use bailiwick_state_machine::acl::Reason;
 use bailiwick_state_machine::commands::{self, CommandRef, FanOut};
 
 use super::Node;
+use super::events::{Event, EventKind};
 use crate::clients::Client;
-use bailiwick_state_machine::commands::{Flag, is_stage_commit};
 
 impl Node {
-    /// Logs who is about to run a command, and the moment that a restore needs to undo it.
+    /// Logs who is about to run a command, and the moment that a restore needs to undo it, which it
+    /// also returns.
     #[cold]
-    pub(crate) fn audit(&self, client: &Client, command: CommandRef, subject: &str) {
+    pub(crate) fn audit(&self, client: &Client, command: CommandRef, subject: &str) -> String {
         let (user, name) = (client.user_name(), client.own_name());
+        let restore_at = undo_moment(&self.core).to_string();
         tracing::warn!(
             client = client.address,
             user,
             name,
             subject,
-            restore_at = undo_moment(&self.core).to_string(),
+            restore_at,
             "{} was ordered",
-            command.full_name().to_uppercase().replace('|', " ")
+            spelled(&command.full_name())
         );
-    }
-
-    /// Like [`Node::audit`], if the command is FLUSHALL, FLUSHDB or the commit of a restore.
-    #[inline]
-    pub(crate) fn audit_flush(&self, client: &Client, command: CommandRef, database: usize) {
-        match command.fan_out {
-            FanOut::Flush if command.has(Flag::CrossesDatabases) => {
-                self.audit(client, command, "all keys")
-            }
-            FanOut::Flush => self.audit(client, command, &format!("database {database}")),
-            FanOut::Stage if is_stage_commit(&command) => {
-                self.audit(client, command, "the keys of a restore")
-            }
-            _ => {}
-        }
+        restore_at
     }
 
     /// The same for the number of a command that a script has called. That is known only afterwards.
@@ -52,6 +42,43 @@ impl Node {
                 "{} was called by a script",
                 command.name.to_uppercase()
             );
+            let text = format!("{}, called by a script", spelled(command.name));
+            self.events.record(Event {
+                restore_at,
+                result: "OK".to_owned(),
+                ..Event::new(EventKind::Flush, text)
+            });
         }
     }
+
+    /// Adds a denial to `ACL LOG` and to the events. `means` is the command that the client has sent, or
+    /// how else it has tried to log in.
+    pub(crate) fn note_denial(&self, entry: AclLogEntry, client: &Client, means: &str) {
+        let (means, object) = (spelled(means), String::from_utf8_lossy(&entry.object));
+        let (kind, text) = match entry.reason {
+            Reason::Auth | Reason::TlsCertificate => {
+                (EventKind::Login, format!("login by {means}"))
+            }
+            Reason::Command => (EventKind::Denial, spelled(&object)),
+            Reason::Key => (EventKind::Denial, format!("{means} on a key")),
+            Reason::Channel => (EventKind::Denial, format!("{means} on a channel")),
+        };
+        let mut event = Event::of_client(kind, client, text);
+        // A name that no user has may be a password.
+        event.user = match self.users.get(&entry.username) {
+            Some(_) => entry.username.clone(),
+            None => "(unknown)".to_owned(),
+        };
+        if matches!(entry.reason, Reason::Key | Reason::Channel) {
+            event.set_key(&entry.object);
+        }
+        event.result = "refused".to_owned();
+        self.events.record(event);
+        self.users.log.lock().add(entry);
+    }
+}
+
+/// Writes the name of a command as it is sent: `CONFIG SET` for `config|set`.
+pub(crate) fn spelled(full_name: &str) -> String {
+    full_name.to_uppercase().replace('|', " ")
 }

@@ -38,7 +38,7 @@ const OUTDATED: CommandError = CommandError::text(
 const SUPERSEDED: CommandError = CommandError::text("ERR The cluster has a later value");
 
 /// The parameter that applications set over one connection, and rely on over another.
-const EVENT_CLASSES: &str = "notify-keyspace-events";
+pub(crate) const EVENT_CLASSES: &str = "notify-keyspace-events";
 /// Maximum wait of a `CONFIG SET` for the cluster to have it, and the pause between two checks.
 const SHARING_TIMEOUT: Duration = Duration::from_secs(1);
 const SHARING_PAUSE: Duration = Duration::from_millis(2);

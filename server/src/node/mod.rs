@@ -4,17 +4,20 @@
 //! and latency events, and the order to shut down. It does not own sockets (`worker`), commands
 //! (`commands`) or data (`group`).
 
-mod audit;
+pub(crate) mod all_nodes;
+pub(crate) mod audit;
 mod certificates;
 mod cluster_policies;
 mod cluster_settings;
 mod diagnostics;
 mod entrance;
 mod error_counts;
+pub(crate) mod events;
 mod following;
+pub(crate) mod key_counts;
 pub mod key_sizes;
 pub(crate) mod limit_figures;
-mod monitor;
+pub(crate) mod monitor;
 mod new_masters;
 mod pause;
 pub mod prefix_stats;
@@ -30,6 +33,7 @@ pub mod thresholds;
 pub(crate) mod tier_report;
 pub mod topology;
 pub mod transaction_stats;
+pub(crate) mod trends;
 mod users;
 pub mod wait_lines;
 
@@ -58,6 +62,7 @@ use tokio::sync::watch;
 pub use cluster_policies::ClusterPolicies;
 pub(crate) use cluster_policies::RULES_NEED_UPGRADE;
 pub use cluster_settings::ClusterSettings;
+pub(crate) use cluster_settings::EVENT_CLASSES;
 pub use diagnostics::DiagnosticsService;
 pub use entrance::ClusterEntrance;
 pub use monitor::Monitors;
@@ -69,7 +74,7 @@ use crate::latency::Latency;
 use crate::notifications::Notifications;
 use crate::pubsub::PubSub;
 use crate::replicas::Replicas;
-use crate::slowlog::{Slowlog, across_groups};
+use crate::slowlog::{SlowClient, Slowlog, across_groups};
 use bailiwick_cluster::residency::excluding;
 use bailiwick_frame::RequestBuf;
 use bailiwick_services::acl::{ClusterUsers, Users};
@@ -164,13 +169,21 @@ pub struct Node {
     pub following: Following,
     /// The last count of keys by size.
     pub key_sizes: KeySizes,
+    /// The keys that only other nodes can count.
+    pub(crate) remote_key_counts: Mutex<key_counts::RemoteCounts>,
     /// The deletions of libraries for which a cluster client has had its `OK` from this node.
     pub(crate) confirmed_deletions: Mutex<RecentDeletions>,
     pub(crate) function_hold_turns: HoldTurns,
     /// Slow commands.
     pub slowlog: Mutex<Slowlog>,
     /// What the nodes have said of themselves lately.
-    pub(crate) status_reports: Mutex<StatusReports>,
+    pub(crate) status_reports: StatusReports,
+    /// What has happened on this node.
+    pub(crate) events: Arc<events::EventRecord>,
+    /// The figures of the last hour.
+    pub(crate) trends: Mutex<trends::Trends>,
+    /// True while the node checks whether it may stop, and after that if it does.
+    pub(crate) intends_to_stop: AtomicBool,
     /// Latency events.
     pub latency: Mutex<Latency>,
     /// Number of error replies, by their code.
@@ -358,6 +371,7 @@ impl Node {
         })));
         let node = Self {
             key_sizes: KeySizes::default(),
+            remote_key_counts: Mutex::default(),
             confirmed_deletions: Mutex::default(),
             function_hold_turns: HoldTurns::default(),
             slowlog: Mutex::default(),
@@ -383,7 +397,10 @@ impl Node {
             lanes: Lanes::default(),
             wait_lines: Arc::default(),
             following: Following::default(),
-            status_reports: Mutex::default(),
+            status_reports: StatusReports::default(),
+            events: Arc::default(),
+            trends: Mutex::default(),
+            intends_to_stop: AtomicBool::new(false),
             latency: Mutex::default(),
             errors: Mutex::default(),
             saves: Arc::default(),
@@ -547,9 +564,10 @@ impl Node {
         across: &[GroupId],
     ) {
         self.record_slow(command, args, micros, || {
-            client.map_or_else(Default::default, |client| {
-                let name = across_groups(&client.own_name(), &self.group_names(across));
-                (client.address.clone(), name)
+            client.map_or_else(Default::default, |client| SlowClient {
+                address: client.address.clone(),
+                name: across_groups(&client.own_name(), &self.group_names(across)),
+                via: None,
             })
         });
     }
@@ -564,28 +582,27 @@ impl Node {
         (!policies.is_empty()).then(|| words.find_map(rule))?
     }
 
-    /// Returns the id of the new entry, if there is one. `client` returns an address and a name.
+    /// Returns the id of the new entry, if there is one.
     fn record_slow(
         &self,
         command: CommandRef,
         args: Args<'_>,
         micros: u64,
-        client: impl FnOnce() -> (String, String),
+        client: impl FnOnce() -> SlowClient,
     ) -> Option<u64> {
         let settings = self.settings.load();
         let slow_us = u64::try_from(settings.slowlog_log_slower_than_us).ok()?;
         if micros < slow_us || command.has(Flag::SkipSlowlog) {
             return None;
         }
-        let ((address, name), mut id) = (client(), None);
-        let (at_s, max_len) = (now_ms() / 1000, settings.slowlog_max_len);
+        let (client, max_len, mut id) = (client(), settings.slowlog_max_len, None);
         let withheld = self
             .rule_against(args.iter().skip(1))
             .map(|rule| RequestBuf::of([args.arg(0), format!("(withheld by {rule})").as_bytes()]));
         let args = withheld.as_ref().map_or(args, |it| it.get(0));
         redact::with_shown(&command, args, |args| {
             let mut slowlog = self.slowlog.lock();
-            id = slowlog.record(args, micros, at_s, &address, &name, max_len);
+            id = slowlog.record(args, micros, now_us(), client, max_len);
         });
         id
     }
@@ -641,6 +658,15 @@ impl Node {
         self.rates.lock().push(sample);
         // Updates the peak, so that it does not depend on when somebody asks.
         let _ = self.used_memory_bytes();
+    }
+
+    /// Does the work that is due about once a second, and never waits.
+    pub(crate) fn review(self: &Arc<Self>, health: &mut events::HealthWatch) {
+        self.events.tend();
+        health.look(self);
+        self.trends.lock().sample(self);
+        self.monitors.end_idle_taps(&self.attention);
+        key_counts::refresh(self);
     }
 
     /// Orders the node to shut down. Only the first order counts.

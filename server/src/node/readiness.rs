@@ -179,7 +179,7 @@ fn has_leaders(topology: &Topology) -> bool {
 }
 
 /// Formats nodes as `node 2`, `nodes 2 and 3`, or `nodes 1, 2 and 5 more`.
-fn named(nodes: &[NodeId]) -> String {
+pub(crate) fn named(nodes: &[NodeId]) -> String {
     let shown = nodes.iter().take(NAMED).map(ToString::to_string);
     let mut shown: Vec<String> = shown.collect();
     if nodes.len() > NAMED {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bailiwick_state_machine::commands;
+use serde::{Deserialize, Serialize};
 
 use super::prefix_stats::PrefixStats;
 use super::transaction_stats::TransactionStats;
@@ -51,7 +52,7 @@ pub struct WorkerStats {
 }
 
 /// Counters of a command, summed over all threads.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandTotals {
     /// See [`CommandStats::calls`].
     pub calls: u64,
@@ -80,6 +81,34 @@ impl CommandTotals {
             }
         }
         totals
+    }
+
+    /// The totals of each command, by its number.
+    #[must_use]
+    pub fn of_all(workers: &[Arc<WorkerStats>]) -> Vec<Self> {
+        Vec::from_iter((0..commands::count()).map(|command| Self::of(workers, command)))
+    }
+
+    /// Adds the calls and their times.
+    #[must_use]
+    pub fn plus(self, more: &Self) -> Self {
+        self.combined(more, u64::saturating_add)
+    }
+
+    /// The calls after earlier totals, and their times; none if the counters were reset in between.
+    #[must_use]
+    pub fn since(self, earlier: &Self) -> Self {
+        self.combined(earlier, u64::saturating_sub)
+    }
+
+    fn combined(&self, other: &Self, combine: fn(u64, u64) -> u64) -> Self {
+        Self {
+            calls: combine(self.calls, other.calls),
+            nanos: combine(self.nanos, other.nanos),
+            rejected: combine(self.rejected, other.rejected),
+            failed: combine(self.failed, other.failed),
+            latency: std::array::from_fn(|at| combine(self.latency[at], other.latency[at])),
+        }
     }
 
     /// Whether the command was never called, not even in vain.

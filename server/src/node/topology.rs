@@ -85,7 +85,19 @@ impl Node {
     /// The same for any client that is not on a cluster port.
     #[must_use]
     pub fn has_standalone_view(&self) -> bool {
-        self.settings.load().client_view == ClientView::Standalone
+        self.settings.load().client_view != ClientView::Member
+    }
+
+    /// Whether the commands of operators cover all nodes by default.
+    #[must_use]
+    pub fn has_unified_view(&self) -> bool {
+        self.settings.load().client_view == ClientView::Unified
+    }
+
+    /// The number of this node; 1 without a cluster.
+    #[must_use]
+    pub fn id(&self) -> NodeId {
+        self.settings.cluster().map_or(NodeId(1), |(_, id)| id)
     }
 
     /// Returns the ID of a new client. Where clients cannot tell nodes apart, it includes the node's, so
@@ -93,8 +105,8 @@ impl Node {
     #[must_use]
     pub fn next_client_id(&self) -> u64 {
         let host = self.core.host().filter(|_| self.has_standalone_view());
-        let node = host.map_or(0, |it| it.me().node.0.saturating_sub(1) % CLIENT_ID_BLOCKS);
-        node * CLIENT_IDS_PER_NODE + self.clients.next_id()
+        let own = self.clients.next_id();
+        host.map_or(own, |it| cluster_wide_id(it.me().node, own))
     }
 
     /// Returns the group of each Redis Cluster slot.
@@ -308,6 +320,12 @@ impl Node {
             .map(|link| link.node)
             .collect()
     }
+}
+
+/// Returns the ID that a client of a node has among those of all nodes.
+#[must_use]
+pub fn cluster_wide_id(node: NodeId, id: u64) -> u64 {
+    node.0.saturating_sub(1) % CLIENT_ID_BLOCKS * CLIENT_IDS_PER_NODE + id % CLIENT_IDS_PER_NODE
 }
 
 /// Returns the permanent name of a node for cluster clients: forty hexadecimal digits that follow

@@ -116,7 +116,7 @@ impl Notifications {
         self.limits
             .store(Arc::new(settings.client_output_buffer_limit));
         self.shows_standalone.store(
-            settings.client_view == ClientView::Standalone,
+            settings.client_view != ClientView::Member,
             Ordering::Relaxed,
         );
         self.tracking.set_max_keys(settings.tracking_table_max_keys);

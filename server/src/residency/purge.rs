@@ -47,6 +47,7 @@ pub(crate) fn here(node: &Node, head: &[u8]) -> Result<Holding, String> {
     node.slowlog.lock().forget(head);
     node.hotkeys.forget(head);
     node.users.log.lock().forget(head);
+    node.events.forget(head)?;
     if keeps_expired {
         return Err("expired keys have yet to be removed; retry when all nodes are up".to_owned());
     }

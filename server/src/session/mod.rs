@@ -15,6 +15,7 @@ use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::Watched;
 
 use crate::clients::{Client, ClientFlag};
+use crate::node::Node;
 use crate::notifications::Mode;
 use crate::pubsub::{Publication, Subscriptions, UnconfirmedSubscriptions};
 use crate::replicas::ReplicaOptions;
@@ -37,6 +38,13 @@ pub enum ReplyMode {
     SkipNext,
     /// All but this one.
     SkipThis,
+}
+
+/// The nodes that the commands of an operator cover: `ROUTE SCOPE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    Node,
+    Cluster,
 }
 
 /// Bytes that a queued request takes besides its arguments, as counted towards the bound.
@@ -116,6 +124,8 @@ pub struct Session {
     pub redirects_all: bool,
     /// False if requests for keys of several groups are split or refused: `ROUTE ATOMIC OFF`.
     pub is_atomic: bool,
+    /// `None` if `client-view` decides.
+    pub scope: Option<Scope>,
     /// Number of keys that each group reported when this client last listed keys.
     pub weights: Weights,
     /// What the client has announced with REPLCONF.
@@ -152,6 +162,7 @@ impl Session {
             port,
             redirects_all: false,
             is_atomic: true,
+            scope: None,
             replica: None,
             weights: Weights::new(),
             marks: Marks::default(),
@@ -250,6 +261,16 @@ impl Session {
     #[must_use]
     pub fn redirects(&self) -> bool {
         self.redirects_all || self.port.is_for_clusters()
+    }
+
+    /// Whether commands about clients, slow commands and settings concern all nodes of a cluster.
+    #[must_use]
+    pub fn covers_cluster(&self, node: &Node) -> bool {
+        let is_wanted = match self.scope {
+            Some(scope) => scope == Scope::Cluster,
+            None => node.has_unified_view() && !self.port.is_for_clusters(),
+        };
+        is_wanted && node.settings.cluster().is_some()
     }
 
     /// Changes the protocol version.

@@ -1,7 +1,7 @@
-//! Asking the other nodes for their reports, and answering them.
+//! Asking all nodes for their reports.
 //!
-//! A message is one byte for its kind; a report follows it as JSON. Unknown kinds are ignored, and
-//! builds without this service ignore all of its messages.
+//! Nodes below level 9 have a service of its own for that. Its message is one byte for its kind, and a
+//! report follows it as JSON.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -10,110 +10,133 @@ use bailiwick_directory::node_key::PublicKey;
 use bailiwick_group::group::NodeServices;
 use bailiwick_group::service::Service;
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_runtime::blocking;
+use bailiwick_replication::{Feature, GroupId, NodeId};
+use bailiwick_runtime::{Wait, blocking};
+use bailiwick_state_machine::commands::CommandError;
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
-use super::{own_id, report};
+use super::report;
 use crate::node::Node;
+use crate::node::all_nodes::{self, Gap, Question};
 
 const REQUEST: u8 = 1;
 const REPORT: u8 = 2;
 
-/// Minimum time between two rounds of requests, however many clients ask.
-const ASK_EVERY: Duration = Duration::from_millis(400);
-/// Age at which a report is no longer shown.
+/// Minimum time between two rounds for those who poll, however many they are.
+const POLL_EVERY: Duration = Duration::from_millis(400);
+/// Age at which reports are no longer shown.
 const OUTDATED: Duration = Duration::from_secs(5);
-/// Maximum size of a report.
-const REPORT_MAX_BYTES: usize = 2 << 20;
+/// Maximum size of a report that a released node takes.
+const RELEASED_BYTES_MAX: usize = 2 << 20;
+const CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// Takes the requests and reports of other nodes.
+/// Asks for a node's report.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReportQuestion;
+
+impl Question for ReportQuestion {
+    const NAME: &str = "report";
+    type Answer = Box<RawValue>;
+
+    fn answer(&self, node: &Arc<Node>) -> Result<Self::Answer, CommandError> {
+        Ok(serde_json::from_slice(&own_report(node)).expect("a report is JSON"))
+    }
+}
+
+/// Returns a report that is not older than this call. Callers that wait at the same time share one.
+fn own_report(node: &Node) -> Bytes {
+    let asked = Instant::now();
+    let mut own = node.status_reports.own.lock();
+    own.take_if(|(begun, _)| *begun < asked);
+    let (_, json) = own.get_or_insert_with(|| {
+        let (begun, report) = (Instant::now(), report::of(node));
+        let json = serde_json::to_vec(&report).expect("a report has only text and numbers");
+        (begun, json.into())
+    });
+    json.clone()
+}
+
+/// Returns new reports of all nodes that answer in time. Blocks.
+pub(super) fn collect(node: &Arc<Node>) -> Vec<(NodeId, Bytes)> {
+    let answers = all_nodes::ask(node, &ReportQuestion);
+    let given = answers.given.into_iter();
+    let given = given.map(|(id, json)| (id, Bytes::copy_from_slice(json.get().as_bytes())));
+    let released = answers
+        .missing
+        .0
+        .into_iter()
+        .filter(|it| it.1 == Gap::Outdated);
+    given
+        .chain(ask_released(node, released.map(|it| it.0).collect()))
+        .collect()
+}
+
+/// Begins a round for those who poll, if one is due.
+pub(super) fn refresh(node: &Arc<Node>) {
+    let mut polled = node.status_reports.polled.lock();
+    if polled.is_collecting
+        || polled
+            .collected_at
+            .is_some_and(|at| at.elapsed() < POLL_EVERY)
+    {
+        return;
+    }
+    let node = node.clone();
+    let round = move || {
+        let reports = collect(&node);
+        let mut polled = node.status_reports.polled.lock();
+        (polled.reports, polled.collected_at) = (reports, Some(Instant::now()));
+        polled.is_collecting = false;
+    };
+    polled.is_collecting = blocking::try_start(round).is_ok();
+}
+
+/// Returns the reports of the last such round, unless they are outdated, of the nodes within reach.
+pub(super) fn latest(node: &Node) -> Vec<(NodeId, Bytes)> {
+    let (missing, polled) = (node.missing_nodes(), node.status_reports.polled.lock());
+    let is_recent = polled
+        .collected_at
+        .is_some_and(|at| at.elapsed() < OUTDATED);
+    let reports = polled
+        .reports
+        .iter()
+        .filter(|it| is_recent && !missing.contains(&it.0));
+    reports.cloned().collect()
+}
+
+fn ask_released(node: &Node, mut nodes: Vec<NodeId>) -> Vec<(NodeId, Bytes)> {
+    let (began, mut reports) = (Instant::now(), Vec::new());
+    let reports_at_all =
+        |id| (node.core.host()).is_some_and(|it| it.knows(id, Feature::STATUS_REPORTS));
+    nodes.retain(|id| reports_at_all(*id));
+    nodes.iter().for_each(|id| send(node, *id, REQUEST, &[]));
+    let wait = Wait::at_most(all_nodes::PATIENCE).every(CHECK_EVERY);
+    while !nodes.is_empty() && wait.again() {
+        let arrived = node.status_reports.of_released.lock();
+        nodes.retain(|id| {
+            let report = arrived.get(id).filter(|(at, _)| *at >= began);
+            reports.extend(report.map(|(_, json)| (*id, json.clone())));
+            report.is_none()
+        });
+    }
+    reports
+}
+
+fn send(node: &Node, to: NodeId, kind: u8, content: &[u8]) {
+    if let Some(host) = node.core.host() {
+        let frame = Service::Status.frame([&[kind], content].concat().into());
+        host.links().send(to, frame);
+    }
+}
+
+/// Takes the requests and reports of released nodes.
 pub(crate) struct StatusService(Weak<Node>);
 
 impl StatusService {
     pub(crate) fn of(node: &Arc<Node>) -> Self {
         Self(Arc::downgrade(node))
-    }
-}
-
-/// Returns the reports that are not outdated.
-pub(super) fn latest(node: &Node) -> Vec<(NodeId, Bytes)> {
-    let latest = &mut node.status_reports.lock().latest;
-    latest.retain(|_, (arrived, _)| arrived.elapsed() < OUTDATED);
-    latest
-        .iter()
-        .map(|(id, (_, json))| (*id, json.clone()))
-        .collect()
-}
-
-/// Whether all nodes within reach have reported since this time.
-pub(super) fn has_all(node: &Node, since: Instant) -> bool {
-    let (mut awaited, missing) = (others(node), node.missing_nodes());
-    awaited.retain(|id| !missing.contains(id));
-    awaited.push(own_id(node));
-    let latest = &node.status_reports.lock().latest;
-    let has_reported = |id| latest.get(id).is_some_and(|(at, _)| *at >= since);
-    awaited.iter().all(has_reported)
-}
-
-fn others(node: &Node) -> Vec<NodeId> {
-    let Some((cluster, own)) = node.settings.cluster() else {
-        return Vec::new();
-    };
-    let all = cluster.nodes.iter().map(|entry| entry.id);
-    all.filter(|id| *id != own).collect()
-}
-
-/// Begins a round if one is due.
-pub(super) fn ask_all(node: &Arc<Node>) {
-    let mut state = node.status_reports.lock();
-    if state.asked.is_some_and(|at| at.elapsed() < ASK_EVERY) {
-        return;
-    }
-    state.asked = Some(Instant::now());
-    drop(state);
-    report_to(node, own_id(node));
-    for other in others(node) {
-        send(node, other, REQUEST, &[]);
-    }
-}
-
-/// Has the report written and sent. That waits for replicas, so it takes a thread of its own.
-fn report_to(node: &Arc<Node>, asker: NodeId) {
-    let waiting = &mut node.status_reports.lock().waiting;
-    let is_idle = waiting.is_empty();
-    waiting.insert(asker);
-    if is_idle {
-        let node = node.clone();
-        if blocking::try_start(move || answer(&node)).is_err() {
-            waiting.clear();
-        }
-    }
-}
-
-fn answer(node: &Node) {
-    let json = serde_json::to_vec(&report::of(node)).expect("a report has only text and numbers");
-    let waiting = std::mem::take(&mut node.status_reports.lock().waiting);
-    for asker in waiting {
-        if asker == own_id(node) {
-            keep(node, asker, &json);
-        } else if json.len() <= REPORT_MAX_BYTES {
-            send(node, asker, REPORT, &json);
-        }
-    }
-}
-
-fn keep(node: &Node, from: NodeId, json: &[u8]) {
-    let report = (Instant::now(), Bytes::copy_from_slice(json));
-    node.status_reports.lock().latest.insert(from, report);
-}
-
-/// Sends a message. If there is no link, one is opened for the next round.
-fn send(node: &Node, to: NodeId, kind: u8, content: &[u8]) {
-    if let Some(host) = node.core.host() {
-        let frame = Service::Status.frame([&[kind], content].concat().into());
-        host.links().need(to);
-        host.links().send(to, frame);
     }
 }
 
@@ -126,18 +149,29 @@ impl NodeServices for StatusService {
 
     fn down(&self, other: NodeId) {
         if let Some(node) = self.0.upgrade() {
-            node.status_reports.lock().latest.remove(&other);
+            node.status_reports.of_released.lock().remove(&other);
         }
     }
 
     fn received(&self, from: NodeId, frames: Vec<Frame>) {
-        let Some(node) = self.0.upgrade() else {
-            return;
-        };
         for frame in frames {
+            let Some(node) = self.0.upgrade() else {
+                return;
+            };
             match &*frame.payload {
-                [REQUEST, ..] => report_to(&node, from),
-                [REPORT, json @ ..] if json.len() <= REPORT_MAX_BYTES => keep(&node, from, json),
+                [REQUEST, ..] => {
+                    // Writing a report waits for replicas. Without a thread, the node asks again.
+                    let _ = blocking::try_start(move || {
+                        let json = own_report(&node);
+                        if json.len() <= RELEASED_BYTES_MAX {
+                            send(&node, from, REPORT, &json);
+                        }
+                    });
+                }
+                [REPORT, json @ ..] => {
+                    let report = (Instant::now(), Bytes::copy_from_slice(json));
+                    node.status_reports.of_released.lock().insert(from, report);
+                }
                 _ => {}
             }
         }

@@ -12,9 +12,11 @@ mod exchange;
 pub(crate) mod plan;
 pub(crate) mod policies;
 pub(crate) mod problems;
+pub(crate) mod progress;
 pub(crate) mod readers;
 pub(crate) mod report;
 mod security;
+mod settings;
 pub(crate) mod snapshot;
 pub(crate) mod spread;
 mod tasks;
@@ -25,52 +27,35 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::NodeId;
-use bailiwick_runtime::wait;
+use bytes::Bytes;
 
-pub(crate) use exchange::StatusService;
+pub(crate) use exchange::{ReportQuestion, StatusService};
 
 use crate::node::Node;
 use snapshot::ClusterStatus;
 
-/// Maximum time for which reports are awaited. It covers two rounds, since in a large cluster the
-/// first one only opens the links.
-const REPORT_WAIT: Duration = Duration::from_millis(1500);
+/// Maximum time for which the first caller of [`recent`] waits, and the interval between its checks.
+const FIRST_WAIT: Duration = Duration::from_secs(2);
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// Returns the status from the latest reports, for those who poll. It asks for new ones, but waits
 /// only if there are none.
 pub(crate) async fn recent(node: &Arc<Node>) -> ClusterStatus {
-    let (started, is_first) = (Instant::now(), exchange::latest(node).is_empty());
-    exchange::ask_all(node);
-    while is_first && is_awaited(node, started) {
+    let started = Instant::now();
+    exchange::refresh(node);
+    while exchange::latest(node).is_empty() && started.elapsed() < FIRST_WAIT {
         tokio::time::sleep(CHECK_EVERY).await;
     }
-    of_latest_reports(node)
+    of_reports(node, &exchange::latest(node))
 }
 
-/// Returns the status from reports that arrive from now on. Blocks.
+/// Returns the status from new reports. Blocks.
 pub(crate) fn fresh(node: &Arc<Node>) -> ClusterStatus {
-    let started = Instant::now();
-    while is_awaited(node, started) && wait::pause(CHECK_EVERY) {}
-    of_latest_reports(node)
+    of_reports(node, &exchange::collect(node))
 }
 
-fn of_latest_reports(node: &Arc<Node>) -> ClusterStatus {
-    let mut status = snapshot::of(node, &exchange::latest(node));
+fn of_reports(node: &Node, reports: &[(NodeId, Bytes)]) -> ClusterStatus {
+    let mut status = snapshot::of(node, reports);
     children::add_to_parents(&mut status);
     status
-}
-
-/// Whether a node within reach has yet to report, and there is time for it. If so, asks again.
-fn is_awaited(node: &Arc<Node>, since: Instant) -> bool {
-    let is_awaited = since.elapsed() < REPORT_WAIT && !exchange::has_all(node, since);
-    if is_awaited {
-        exchange::ask_all(node);
-    }
-    is_awaited
-}
-
-/// Returns the id of this node; 1 without a cluster.
-fn own_id(node: &Node) -> NodeId {
-    node.settings.cluster().map_or(NodeId(1), |(_, id)| id)
 }

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::children::{self, ChildSizes};
 use super::plan::PlanReport;
+use super::progress::{self, ProgressReport};
 use super::readers::{self, ReaderReport};
 use super::security::{self, CertificateMismatch, ClientDemands};
 use super::spread::{self, RangesReport};
@@ -83,6 +84,15 @@ pub(crate) struct NodeReport {
     pub(super) fixed_election_period_ms: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) standalone_view: bool,
+    /// The values of the settings that should be the same on all nodes. The status leaves them out.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) settings: BTreeMap<String, String>,
+    /// True if it may be about to stop.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) intends_to_stop: bool,
+    /// The moves that it copies, and on the planner's node the rebalancing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) progress: Vec<ProgressReport>,
     /// The errors of linked nodes' new addresses, by the numbers of these nodes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) address_errors: BTreeMap<u64, String>,
@@ -291,6 +301,9 @@ pub(super) fn of(node: &Node) -> NodeReport {
         timing_advice: super::timing::advice(node),
         fixed_election_period_ms: super::timing::fixed_election_period_ms(node),
         standalone_view: node.has_standalone_view(),
+        settings: super::settings::of(node),
+        intends_to_stop: node.intends_to_stop.load(Ordering::SeqCst),
+        progress: progress::of(node),
         address_errors: (node.core.host().iter())
             .flat_map(|host| host.link_status())
             .filter_map(|link| Some((link.node.0, link.address_error?)))

@@ -13,7 +13,6 @@ use bailiwick_replication::{Level, NodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::own_id;
 use super::plan::PlanReport;
 use super::policies::{self, PolicyStatus};
 use super::problems::{self, Problem, Verdict};
@@ -76,6 +75,13 @@ pub(crate) struct NodeStatus {
     pub(crate) version: Option<String>,
     pub(crate) level: Option<u8>,
     pub(crate) report: Option<NodeReport>,
+    /// Whether all groups and open prefixes have a majority without it; `None` if it is down, or from earlier
+    /// versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) may_stop: Option<bool>,
+    /// The groups and open prefixes that would not.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) needed_by: Vec<String>,
 }
 
 /// A group.
@@ -83,6 +89,9 @@ pub(crate) struct NodeStatus {
 pub(crate) struct GroupStatus {
     pub(crate) name: String,
     pub(crate) members: Vec<u64>,
+    /// The members that run with another data directory than the one that the group knows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) without_data: Vec<u64>,
     /// `None` unless the leader and a majority are within reach.
     pub(crate) leader: Option<u64>,
     /// Empty without a rule; `None` if no member of the root group has reported the rules.
@@ -169,7 +178,7 @@ pub(super) fn of(node: &Node, reports: &[(NodeId, Bytes)]) -> ClusterStatus {
         Some(((cluster, _), topology)) => of_cluster(&cluster, &topology),
         None => of_single_node(node),
     };
-    status.node = own_id(node).0;
+    status.node = node.id().0;
     status.nodes.sort_by_key(|entry| entry.id);
     add_reports(node, &mut status, reports);
     add_reported_leaders(&mut status);
@@ -332,6 +341,7 @@ fn of_cluster(cluster: &Cluster, topology: &Topology) -> ClusterStatus {
     let group = |group: &GroupInfo| GroupStatus {
         name: group.name.clone(),
         members: group.members.iter().map(|id| id.0).collect(),
+        without_data: group.strangers.iter().map(|id| id.0).collect(),
         leader: topology.working_leader(group).map(|id| id.0),
         rule: None,
     };
@@ -372,6 +382,7 @@ pub(crate) fn alone(address: Option<String>, group: String, is_loaded: bool) -> 
             members: vec![1],
             leader: is_loaded.then_some(1),
             rule: Some(String::new()),
+            ..GroupStatus::default()
         }],
         ..ClusterStatus::default()
     }

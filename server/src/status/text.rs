@@ -55,7 +55,7 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Joins the first names, and counts the others.
-pub(super) fn list(names: &[impl Display]) -> String {
+pub(crate) fn list(names: &[impl Display]) -> String {
     let first = names.iter().take(NAMED_MAX).map(ToString::to_string);
     let first = first.collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMED_MAX) {

@@ -4,7 +4,7 @@
 
 mod from_gossip;
 mod screen;
-mod table;
+pub(crate) mod table;
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -40,7 +40,7 @@ pub struct StatusError(#[from] NodeError);
 pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
     let mut node = NodeClient::open(&args.node, REPLY_TIMEOUT)?;
     let mut read = || {
-        let json = ask(&mut node, &args.node.address)?;
+        let json = ask(&mut node)?;
         let status: ClusterStatus = serde_json::from_str(&json).map_err(|error| {
             node.refused(COMMAND, format!("something else than a status: {error}"))
         })?;
@@ -64,11 +64,12 @@ pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
 }
 
 /// Returns the status as JSON, with the fields of a newer node that this build does not know.
-fn ask(node: &mut NodeClient, address: &str) -> Result<String, NodeError> {
+fn ask(node: &mut NodeClient) -> Result<String, NodeError> {
+    let address = node.address().to_owned();
     match node.call(&[b"CLUSTER", b"STATUS"])? {
         Resp2Frame::BulkString(json) => Ok(String::from_utf8_lossy(&json).into_owned()),
         Resp2Frame::Error(reply) if KnownError::UnknownSubcommand.matches(&reply) => {
-            Ok(from_gossip::ask(node, address)?.to_json())
+            Ok(from_gossip::ask(node, &address)?.to_json())
         }
         Resp2Frame::Error(reply) if ErrorCode::of(&reply) == ErrorCode::NoPerm => {
             let advice = "allow it with ACL SETUSER name +cluster|status, or choose another --user";
@@ -80,7 +81,7 @@ fn ask(node: &mut NodeClient, address: &str) -> Result<String, NodeError> {
 }
 
 /// Escapes the hidden characters that JSON allows in its strings.
-fn escaped(json: &str) -> String {
+pub(crate) fn escaped(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     for char in json.chars() {
         if matches!(char, '\t' | '\n' | '\r') {

@@ -9,7 +9,7 @@ use crate::status::snapshot::{
     ClusterStatus, GroupStatus, NodeStatus, OpenPrefixStatus, PrefixStatus,
 };
 use crate::status::spread::{SlotRunStatus, SpreadStatus};
-use crate::status::text::{printable, size};
+use crate::status::text::{list, printable, size};
 
 const NODE_HEADINGS: &[&str] = &[
     "NODE",
@@ -46,12 +46,36 @@ pub(super) fn of(status: &ClusterStatus, shows_all: bool) -> String {
         slots(status, shows_all),
         policies(status, shows_all),
         plan(status, shows_all),
-        Vec::from_iter(status.backup.iter().chain(&status.tier).cloned()),
+        progress(status),
+        Vec::from_iter((status.backup.iter().chain(&status.tier).cloned()).chain(may_stop(status))),
         verdict(status, shows_all),
     ];
     let parts = parts.iter().map(|lines| lines.join("\n"));
     let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
     parts.join("\n\n") + "\n"
+}
+
+fn progress(status: &ClusterStatus) -> Vec<String> {
+    let reports = status.nodes.iter().filter_map(|it| it.report.as_ref());
+    let all = reports.flat_map(|it| &it.progress);
+    all.map(|it| printable(it.to_string().as_bytes())).collect()
+}
+
+fn may_stop(status: &ClusterStatus) -> Option<String> {
+    let nodes = |may| {
+        let alike = status
+            .nodes
+            .iter()
+            .filter(move |it| it.may_stop == Some(may));
+        Vec::from_iter(alike.map(|it| it.id))
+    };
+    Some(match (&nodes(true)[..], &nodes(false)[..]) {
+        ([], []) => return None,
+        _ if status.nodes.len() == 1 => return None,
+        ([], _) => "May stop: no node, since a majority would be lost".to_owned(),
+        (_, []) => "May stop: any one node".to_owned(),
+        (free, needed) => format!("May stop: one of {}; not {}", list(free), list(needed)),
+    })
 }
 
 fn policies(status: &ClusterStatus, shows_all: bool) -> Vec<String> {

@@ -3,17 +3,17 @@
 use crate::status::text::printable;
 
 /// Maximum number of rows, and of characters in a cell, unless all are asked for.
-pub(super) const ROWS_MAX: usize = 12;
+pub(crate) const ROWS_MAX: usize = 12;
 const CELL_MAX: usize = 48;
 
 /// A row. Those with trouble are the last to be left out.
-pub(super) struct TableRow {
-    pub(super) cells: Vec<String>,
-    pub(super) has_trouble: bool,
+pub(crate) struct TableRow {
+    pub(crate) cells: Vec<String>,
+    pub(crate) has_trouble: bool,
 }
 
 /// Returns the lines of a table. Columns without any content are left out.
-pub(super) fn lines(headings: &[&str], rows: &[TableRow], shows_all: bool) -> Vec<String> {
+pub(crate) fn lines(headings: &[&str], rows: &[TableRow], shows_all: bool) -> Vec<String> {
     let mut chosen: Vec<usize> = (0..rows.len()).collect();
     if !shows_all {
         chosen.sort_by_key(|at| !rows[*at].has_trouble);
@@ -44,7 +44,7 @@ pub(super) fn lines(headings: &[&str], rows: &[TableRow], shows_all: bool) -> Ve
 }
 
 /// Returns the line that stands for rows that are not shown.
-pub(super) fn left_out(count: usize) -> Option<String> {
+pub(crate) fn left_out(count: usize) -> Option<String> {
     (count > 0).then(|| format!("... and {count} more, which --all shows"))
 }
 

@@ -51,6 +51,7 @@ pub use tls_stream::TlsStream;
 
 use crate::clients::{Client, ClientFlag, hangups};
 use crate::memory::thread_caches;
+use crate::node::events::HealthWatch;
 use crate::node::stats::WorkerStats;
 use crate::node::{Node, Shutdown};
 use crate::pubsub::limit_of;
@@ -62,6 +63,8 @@ const HOUSEKEEPING: Duration = Duration::from_secs(1);
 const REVIEW_SLOTS_EVERY: Duration = Duration::from_millis(50);
 /// Interval at which the counters behind `instantaneous_ops_per_sec` are sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
+/// Interval at which changes of health are recorded, and figures are renewed.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
 /// Time for which a shutdown waits until clients have received their replies. Those of writes get
 /// `request-timeout`, if that is longer.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -114,6 +117,7 @@ pub fn run(
             tokio::task::spawn_local(tend_replicas_and_saves(worker.clone()));
             tokio::task::spawn_local(review_shard_channels(worker.clone()));
             tokio::task::spawn_local(sample_rates(worker.clone()));
+            tokio::task::spawn_local(review_node(worker.clone()));
         }
         let accepting = accept(&worker);
         wait_for_shutdown(&worker).await;
@@ -329,6 +333,14 @@ async fn sample_rates(worker: Rc<Worker>) {
     loop {
         ticks::next(SAMPLE_EVERY).await;
         worker.node.sample_rates();
+    }
+}
+
+async fn review_node(worker: Rc<Worker>) {
+    let mut health = HealthWatch::default();
+    loop {
+        ticks::next(REVIEW_EVERY).await;
+        worker.node.review(&mut health);
     }
 }
 

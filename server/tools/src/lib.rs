@@ -1,5 +1,5 @@
 //! The tools that bring data in and out: `bailiwick import`, `export`, `follow`, `compare`, `backup`
-//! and `restore`; and `init`, which only writes files.
+//! and `restore`; and `init` and `rotate`, which keep the files of a cluster.
 //!
 //! The others are clients of a running node over an ordinary connection. An import splits an RDB file into
 //! its keys and sends each as a RESTORE, so a cluster is no special case, and every value passes the
@@ -36,7 +36,7 @@ use bailiwick_settings::config::{BackupArgs, ExportArgs, ImportArgs, RestoreArgs
 
 pub use compare::compare;
 pub use follow::follow;
-pub use init::init;
+pub use init::{init, rotate};
 
 /// Result of a run that was completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

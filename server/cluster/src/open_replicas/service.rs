@@ -50,11 +50,18 @@ struct EarlyMessage {
 impl OpenService {
     /// Returns databases with a number of keys of which this node has copies, for each prefix.
     pub fn keys_by_database(&self) -> Vec<(u32, u64)> {
-        let (replicas, mut counts) = (self.table.lock().replicas.clone(), Vec::new());
-        for (_, replica) in replicas.values() {
-            counts.extend(replica.state.lock().engine.keys_by_database());
-        }
-        counts
+        let prefixes = self.keys_by_prefix().into_iter();
+        prefixes.flat_map(|(_, counts)| counts).collect()
+    }
+
+    /// The same, apart for each prefix.
+    pub fn keys_by_prefix(&self) -> BTreeMap<Vec<u8>, Vec<(u32, u64)>> {
+        let replicas = self.table.lock().replicas.clone().into_values();
+        let counts = replicas.map(|(prefix, replica)| {
+            let counts = replica.state.lock().engine.keys_by_database().collect();
+            (prefix, counts)
+        });
+        counts.collect()
     }
 
     /// Returns the copies that this node keeps.

@@ -8,27 +8,28 @@
 //!         | REPLY u8 | number | reply, which is empty if the node is the wrong one to ask
 //! ```
 
+mod asking;
 mod request;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, Instant};
 
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_varint};
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{Feature, GroupId, NodeId};
+use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::Outcome;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+pub use asking::Patience;
 use bailiwick_directory::node_key::PublicKey;
-use bailiwick_group::attention::{Attention, Condition};
+use bailiwick_group::attention::Attention;
 use bailiwick_group::group::{Host, NodeServices};
 use bailiwick_group::service::Service;
-use bailiwick_runtime::{ThreadPool, threads};
+use bailiwick_runtime::ThreadPool;
 pub use request::RemoteRequest;
 
 const REQUEST: u8 = 1;
@@ -36,14 +37,6 @@ const REPLY: u8 = 2;
 
 /// Maximum number of requests that a node works on for others.
 const SERVED_MAX: usize = 64;
-/// Maximum number of nodes that one caller asks at a time.
-const ASKED_MAX: usize = 32;
-/// Maximum wait for a link in a large cluster. Opening one takes about twelve round trips.
-const LINK_PATIENCE: Duration = Duration::from_secs(6);
-/// Maximum wait for an answer that takes no work.
-const PATIENCE: Duration = Duration::from_millis(2500);
-/// Interval for checking whether this node ends.
-const LOOK: Duration = Duration::from_millis(100);
 
 /// Answers a request. It writes nothing if this node is the wrong one to ask.
 pub type Handler = dyn Fn(RemoteRequest, &mut Encoder<'_>) -> Outcome + Send + Sync;
@@ -57,6 +50,9 @@ pub enum Unanswered {
     Lost,
 }
 
+/// A node, with its reply or the reason why there is none.
+pub type NodeReply = (NodeId, Result<Bytes, Unanswered>);
+
 struct Attached {
     host: Weak<Host>,
     attention: Arc<Attention>,
@@ -69,7 +65,7 @@ struct Attached {
 pub struct RemoteCalls {
     attached: OnceLock<Arc<Attached>>,
     last: AtomicU64,
-    waiting: Mutex<BTreeMap<(NodeId, u64), Sender<Bytes>>>,
+    waiting: Mutex<BTreeMap<(NodeId, u64), Sender<NodeReply>>>,
 }
 
 impl RemoteCalls {
@@ -87,86 +83,13 @@ impl RemoteCalls {
         });
     }
 
-    /// Has a node, which may be this one, answer a request. Blocks.
-    ///
-    /// # Errors
-    /// There is no reply.
-    pub fn ask(
-        &self,
-        node: NodeId,
-        request: RemoteRequest,
-        protocol: Protocol,
-    ) -> Result<Bytes, Unanswered> {
-        let attached = self.attached.get().ok_or(Unanswered::NotDone)?;
-        let host = attached.host.upgrade().ok_or(Unanswered::NotDone)?;
-        let reply = if node == host.me().node {
-            attached.answer(request, protocol, Vec::new()).into()
-        } else {
-            let hello = host.reach(node, Instant::now() + LINK_PATIENCE);
-            hello
-                .filter(|hello| hello.level.has(Feature::REMOTE_CALLS))
-                .ok_or(Unanswered::NotDone)?;
-            let number = self.last.fetch_add(1, Ordering::Relaxed);
-            let (sender, receiver) = mpsc::channel();
-            self.waiting.lock().insert((node, number), sender);
-            let mut message = head(REQUEST, number);
-            message.push(if protocol == Protocol::Resp3 { 3 } else { 2 });
-            request.put(&mut message);
-            let until = Instant::now() + PATIENCE;
-            let is_sent = host
-                .links()
-                .send(node, Service::Remote.frame(message.into()));
-            let reply = loop {
-                if !is_sent {
-                    break Err(Unanswered::NotDone);
-                }
-                let goes_on = (request.is_long() || Instant::now() < until)
-                    && !attached.attention.has(Condition::Ended);
-                match receiver.recv_timeout(LOOK) {
-                    Ok(reply) => break Ok(reply),
-                    Err(RecvTimeoutError::Timeout) if goes_on => host.links().need(node),
-                    Err(_) => break Err(Unanswered::Lost),
-                }
-            };
-            self.waiting.lock().remove(&(node, number));
-            reply?
-        };
-        Some(reply)
-            .filter(|reply| !reply.is_empty())
-            .ok_or(Unanswered::NotDone)
-    }
-
-    /// Like [`RemoteCalls::ask`], for several nodes concurrently. The replies have no order.
-    pub fn ask_each(
-        &self,
-        nodes: &[NodeId],
-        request: &RemoteRequest,
-        protocol: Protocol,
-    ) -> Vec<(NodeId, Result<Bytes, Unanswered>)> {
-        let (next, replies) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-        let work = || {
-            while let Some(node) = nodes.get(next.fetch_add(1, Ordering::Relaxed)) {
-                let reply = self.ask(*node, request.clone(), protocol);
-                replies.lock().push((*node, reply));
-            }
-        };
-        std::thread::scope(|scope| {
-            for _ in 1..nodes.len().min(ASKED_MAX) {
-                // Without room for a thread, the others do its share.
-                let _ = threads::spawn_scoped(scope, "remote-ask", work);
-            }
-            work();
-        });
-        replies.into_inner()
-    }
-
     fn receive(&self, from: NodeId, payload: &Bytes) -> Result<(), DecodeError> {
         let mut reader = Reader::new(payload);
         match (reader.array()?, reader.varint()?, self.attached.get()) {
             ([REPLY], number, _) => {
                 if let Some(sender) = self.waiting.lock().remove(&(from, number)) {
                     // The caller may have given up.
-                    let _ = sender.send(payload.slice(reader.at()..));
+                    let _ = sender.send((from, unless_empty(payload.slice(reader.at()..))));
                 }
             }
             ([REQUEST], number, Some(attached)) => {
@@ -224,6 +147,13 @@ impl Attached {
     }
 }
 
+fn unless_empty(reply: Bytes) -> Result<Bytes, Unanswered> {
+    match reply.is_empty() {
+        true => Err(Unanswered::NotDone),
+        false => Ok(reply),
+    }
+}
+
 fn head(kind: u8, number: u64) -> Vec<u8> {
     let mut message = vec![kind];
     put_varint(&mut message, number);
@@ -238,7 +168,11 @@ impl NodeServices for RemoteCalls {
     fn up(&self, _: &Hello) {}
 
     fn down(&self, node: NodeId) {
-        self.waiting.lock().retain(|(asked, _), _| *asked != node);
+        let mut waiting = self.waiting.lock();
+        for (_, sender) in waiting.extract_if((node, 0)..=(node, u64::MAX), |_, _| true) {
+            // The caller may have given up.
+            let _ = sender.send((node, Err(Unanswered::Lost)));
+        }
     }
 
     fn received(&self, from: NodeId, frames: Vec<Frame>) {

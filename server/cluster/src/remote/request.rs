@@ -54,6 +54,8 @@ pub enum RemoteRequest {
     Page(GroupId, Box<PageName>),
     /// The subscribers among the clients of a node.
     Subscribers(Vec<u8>),
+    /// A node's part in a command that covers all nodes.
+    Question(Vec<u8>),
 }
 
 impl RemoteRequest {
@@ -81,6 +83,7 @@ impl RemoteRequest {
             Self::Check(_) => (16, Vec::new()),
             Self::Purge(_) => (17, Vec::new()),
             Self::Subscribers(_) => (62, Vec::new()),
+            Self::Question(_) => (64, Vec::new()),
             Self::Backup => (50, Vec::new()),
             Self::Capture(_) => (51, Vec::new()),
             Self::Upload => (52, Vec::new()),
@@ -99,6 +102,7 @@ impl RemoteRequest {
             | Self::Limits(it)
             | Self::Purge(it)
             | Self::Capture(it)
+            | Self::Question(it)
             | Self::Subscribers(it) => put_bytes(out, it),
             Self::Value(_, name) => put_bytes(out, &name.key),
             Self::Page(_, name) => put_page_name(name, out),
@@ -133,6 +137,7 @@ impl RemoteRequest {
             [16] => Self::Check(reader.string()?.to_vec()),
             [17] => Self::Purge(reader.string()?.to_vec()),
             [62] => Self::Subscribers(reader.string()?.to_vec()),
+            [64] => Self::Question(reader.string()?.to_vec()),
             [50] => Self::Backup,
             [51] => Self::Capture(reader.string()?.to_vec()),
             [52] => Self::Upload,

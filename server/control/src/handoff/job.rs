@@ -13,6 +13,7 @@ use bailiwick_group::group::{Group, ROOT_GROUP};
 use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
 use bailiwick_replication::{Feature, GroupId};
+use bailiwick_runtime::notices::{self, Topic};
 use bailiwick_runtime::{rare, wait};
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::State;
@@ -377,8 +378,14 @@ fn hand_over(
     group.state().keyspace.untrack_changes(prefix);
     let (keys, bytes) = source.sent();
     let ms = progress.since.elapsed().as_millis();
+    let post = |error| {
+        let (from, to) = (group.name(), node.group_name(to));
+        let text = format!("prefix '{shown}' moves from group {from} to {to}");
+        notices::post(Topic::Move, text, error);
+    };
     match &end {
         End::Done if is_told => {
+            post(None);
             tracing::info!(prefix = shown, keys, bytes, ms, "a prefix was handed over")
         }
         End::Done => {
@@ -393,6 +400,7 @@ fn hand_over(
         }
         End::Later => {}
         End::Failed(reason) => {
+            post(Some(reason.clone()));
             tracing::warn!(
                 prefix = shown,
                 slots,

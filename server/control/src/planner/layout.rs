@@ -44,6 +44,8 @@ pub(super) struct Layout<'a> {
     pub(super) proposed: Vec<ProposedStep>,
     pub(super) unmet: Vec<Unmet>,
     pub(super) notes: Vec<Unmet>,
+    /// The share of each spread prefix that has yet to move, for those that are being rebalanced.
+    pub(super) misplaced: BTreeMap<String, f64>,
     /// The groups that have ranges of a prefix with a rule.
     pub(super) spread_groups: BTreeSet<GroupId>,
     /// The groups that may be dissolved soon, so that their members need not be moved.
@@ -66,6 +68,7 @@ impl<'a> Layout<'a> {
             proposed: Vec::new(),
             unmet: Vec::new(),
             notes: Vec::new(),
+            misplaced: BTreeMap::new(),
             spread_groups: (state
                 .spreads
                 .iter()

@@ -50,7 +50,8 @@ use memory::PlannerMemory;
 pub use memory::PlannerTiming;
 use plan::ProposedStep;
 pub use plan::{
-    Plan, PlanState, PlannerStep, SpreadGroupChange, StepDescription, StepState, Subject, Unmet,
+    Plan, PlanState, PlannerStep, Rebalancing, SpreadGroupChange, StepDescription, StepState,
+    Subject, Unmet,
 };
 pub use service::{PlannerCounters, PlannerService};
 pub use state::{
@@ -100,11 +101,18 @@ impl Planner {
             unmet,
             notes,
             awaits_news,
+            misplaced,
             ..
         } = self.propose(state, failed.is_some());
         let running = self.memory.running.values();
         let steps = running.map(|it| it.proposed.shown(StepState::Running));
+        let rebalancing = misplaced.into_iter().map(|(name, share)| {
+            let progress =
+                Rebalancing::after(self.plan.rebalancing.get(&name), share, state.now_ms);
+            (name, progress)
+        });
         self.plan = Plan {
+            rebalancing: rebalancing.collect(),
             steps: steps.collect(),
             unmet,
             notes,

@@ -205,6 +205,32 @@ pub struct Plan {
     pub notes: Vec<Unmet>,
     /// The nodes that are drained, with the number of groups and open prefixes that they are in.
     pub draining: Vec<(NodeId, usize)>,
+    /// The spread prefixes whose slots are moving, by their names.
+    pub rebalancing: BTreeMap<String, Rebalancing>,
+}
+
+/// The progress of a series of moves of slots. Shares are of the prefix's weight, in millionths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rebalancing {
+    began_ms: u64,
+    pub elapsed_ms: u64,
+    /// The largest share that had yet to move.
+    pub whole_share: u64,
+    pub share_left: u64,
+}
+
+impl Rebalancing {
+    /// The progress now, given that of the last turn.
+    pub(super) fn after(before: Option<&Self>, share_left: f64, now_ms: u64) -> Self {
+        let share_left = (share_left * 1e6) as u64;
+        let began_ms = before.map_or(now_ms, |it| it.began_ms);
+        Self {
+            began_ms,
+            elapsed_ms: now_ms - began_ms,
+            whole_share: before.map_or(0, |it| it.whole_share).max(share_left),
+            share_left,
+        }
+    }
 }
 
 /// A step that is called for, and may not have its turn yet.

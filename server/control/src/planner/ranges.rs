@@ -71,7 +71,12 @@ pub(super) fn propose(layout: &mut Layout<'_>, of_regions: &BTreeMap<String, Vec
             .running
             .contains_key(&Subject::SpreadPrefix(spread.prefix.clone()));
         let is_dissolved = |id: GroupId| layout.dissolving.contains(&id);
-        let Some(next) = next(spread, &groups, &weights, is_dissolved).filter(|_| !is_busy) else {
+        let next = next(spread, &groups, &weights, is_dissolved);
+        if is_busy || next.is_some() {
+            let share = misplaced_share(spread, &groups, &weights);
+            layout.misplaced.insert(subject.clone(), share);
+        }
+        let Some(next) = next.filter(|_| !is_busy) else {
             continue;
         };
         let name = |id| group(id).map_or_else(|| format!("#{id}"), |it| it.name.clone());
@@ -99,6 +104,17 @@ pub(super) fn propose(layout: &mut Layout<'_>, of_regions: &BTreeMap<String, Vec
             .map(|id| format!("group {} has no leader", name(id)))
             .or(full);
     }
+}
+
+/// The share of a prefix's weight that would have to move for an exact balance.
+fn misplaced_share(spread: &SpreadState, groups: &[GroupId], weights: &RangeWeights) -> f64 {
+    let of_owners = || spread.owners.iter().zip(&weights.of);
+    let total: f64 = of_owners().map(|it| it.1).sum();
+    let lacking = |id: &GroupId| {
+        let own: f64 = of_owners().filter(|it| it.0 == id).map(|it| it.1).sum();
+        (total / groups.len() as f64 - own).max(0.0)
+    };
+    groups.iter().map(lacking).sum::<f64>() / total.max(f64::MIN_POSITIVE)
 }
 
 /// Leaves out the groups that have a member outside the rule `WITHIN` of a prefix.

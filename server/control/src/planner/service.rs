@@ -12,6 +12,7 @@ use bailiwick_directory::directory::ROOT_GROUP;
 use bailiwick_frame::ChangeRefusal;
 use bailiwick_group::group::{Group, clock};
 use bailiwick_replication::Feature;
+use bailiwick_runtime::notices::{self, Topic};
 use bailiwick_runtime::threads::JoinHandle;
 use bailiwick_runtime::{rare, threads, ticks, wait};
 use parking_lot::{Condvar, Mutex};
@@ -239,6 +240,8 @@ impl PlannerService {
                 }
                 Err(error) => tracing::warn!(command, error, "the planner's step has failed"),
             }
+            let text = format!("the planner runs {command}, because {reason}");
+            notices::post(Topic::Move, text, outcome.clone().err());
             service.finish(step.subject(), outcome);
         });
         if let Err(error) = started {

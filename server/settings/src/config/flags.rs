@@ -28,6 +28,8 @@ Commands:
   init              Write the files for a secure, replicated cluster
   demo              Try a cluster on this machine
   status            Show the health of a cluster, and review its setup
+  events, top       Show what has happened; show what keeps the nodes busy
+  stop, rotate      Stop a node safely; replace the secret, password or certificates
   backup, restore   Check or take a backup; restore a point in time
   import, export    Load or write an RDB file
   follow, compare   Replicate from Redis; compare the data with it
@@ -244,6 +246,10 @@ fn command() -> Command {
              bailiwick demo [--nodes N] [--data DIR]\n       \
              bailiwick demo --regions NAMES [--nodes-per-region N] [--latency TIME] [--data DIR]\n       \
              bailiwick status [--from [HOST:]PORT] [--all] [--json]\n       \
+             bailiwick events [--since TIME] [--kind KIND,...] [--follow] [--json]\n       \
+             bailiwick top [--memory] [--once]\n       \
+             bailiwick stop [NODE] [--force]\n       \
+             bailiwick rotate secret|password|certificates --folder DIR\n       \
              bailiwick backup list|verify|now [TARGET]\n       \
              bailiwick restore TARGET [--at TIME] [--prefix PREFIX] --data DIR | --rdb FILE | --to [HOST:]PORT\n       \
              bailiwick follow HOST:PORT --to [HOST:]PORT\n       \

@@ -29,7 +29,7 @@ const FLAGS: [(&str, &str, &str); 9] = [
 ];
 
 /// TLS for a connection to a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsArgs {
     /// File of the authorities that are trusted.
     pub ca_cert_file: Option<PathBuf>,

@@ -15,7 +15,8 @@ Writes the files for a new cluster: a folder for each node, with its configurati
 secrets. The cluster has TLS, a password, and three copies of the data that are repaired
 automatically. Copy each folder to its machine, and start the node there with --config.
 
-It contacts no machine, and never overwrites a file.";
+It never overwrites a file. It contacts the cluster only if --add names the address of an earlier node,
+which must have been forgotten.";
 
 const EPILOGUE: &str = "\
 A node listens for clients on its PORT (6379 by default), for HTTPS on PORT + 2000, and for other
@@ -62,6 +63,8 @@ pub struct NewCluster {
     pub backup_to: Option<String>,
     /// A valid value of `maxmemory`.
     pub maxmemory: Option<String>,
+    /// The folder of a lost cluster, whose CA, password and backup key it keeps.
+    pub credentials_from: Option<PathBuf>,
 }
 
 /// A node, as the command line describes it.
@@ -98,6 +101,10 @@ pub(super) fn command() -> Command {
             "maxmemory",
             "SIZE",
             "Memory for each node's data [default: half of its machine or container]",
+        ),
+        directory(
+            "credentials-from",
+            "The folder of a lost cluster of this name, whose CA, password and backup key are kept",
         ),
     ];
     subcommand("init", ABOUT, USAGE)
@@ -153,13 +160,21 @@ pub(super) fn read(given: &ArgMatches) -> Result<Startup, ConfigError> {
             hostname: text(given, "hostname").map(hostname).transpose()?,
             backup_to: text(given, "backup-to").map(backup_to).transpose()?,
             maxmemory: text(given, "maxmemory").map(maxmemory).transpose()?,
+            credentials_from: given.get_one::<PathBuf>("credentials-from").cloned(),
         }),
         (None, Some(list), false) => {
-            stray(&["hostname", "backup-to", "maxmemory"])?;
+            stray(&["hostname", "backup-to", "maxmemory", "credentials-from"])?;
             InitAction::Add(nodes(given, "add", &list)?)
         }
         (None, None, true) => {
-            stray(&["hostname", "backup-to", "maxmemory", "regions", "zones"])?;
+            stray(&[
+                "hostname",
+                "backup-to",
+                "maxmemory",
+                "credentials-from",
+                "regions",
+                "zones",
+            ])?;
             InitAction::Renew
         }
         _ => return Err(usage("one of --nodes, --add and --renew")),
@@ -233,7 +248,7 @@ fn words(list: &str) -> impl Iterator<Item = &str> {
     words.filter(|it| !it.is_empty())
 }
 
-fn hostname(value: String) -> Result<String, ConfigError> {
+pub(super) fn hostname(value: String) -> Result<String, ConfigError> {
     let host = Address::of(&value, DEFAULT_PORT).map(|it| it.host().to_owned());
     host.ok_or_else(|| ConfigError::Flag {
         flag: "hostname",

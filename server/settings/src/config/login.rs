@@ -2,13 +2,15 @@
 
 use std::ffi::OsString;
 use std::fmt;
+use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Command};
 use percent_encoding::percent_decode_str;
 
 use super::error::ConfigError;
 use super::import_export_tls::{self, TlsArgs};
-use super::subcommand::{flag, text};
+use super::init_folder;
+use super::subcommand::{directory, flag, text};
 
 /// The environment variable with the password, as for redis-cli.
 pub const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
@@ -20,7 +22,8 @@ const HEADING: &str = "Connection";
 /// How a tool reaches a node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodeLogin {
-    /// `host:port`, a host or a port.
+    /// `host:port`, a host or a port; or several with commas between them, of which the first that
+    /// answers is used.
     pub address: String,
     /// `None` for the default user.
     pub user: Option<String>,
@@ -57,7 +60,7 @@ pub(super) fn with_login(command: Command) -> Command {
         flag(
             "host",
             "HOST",
-            &format!("The node's host [default: {DEFAULT_HOST}]"),
+            &format!("The node's host, or several with commas [default: {DEFAULT_HOST}]"),
         ),
         flag(
             "port",
@@ -72,6 +75,10 @@ pub(super) fn with_login(command: Command) -> Command {
         )
         .short('u')
         .alias("url"),
+        directory(
+            "folder",
+            "The folder of bailiwick init, which has the addresses, the password and the CA",
+        ),
         flag("user", "NAME", "The user [default: default]"),
         flag("pass", "PASSWORD", &password)
             .short('a')
@@ -86,7 +93,7 @@ pub(super) fn with_login(command: Command) -> Command {
 /// Describes the tool's own flag for the address, such as `--from`.
 pub(super) fn address_flag(name: &'static str) -> Arg {
     let help = format!(
-        "The node's address or URL; a port alone means this machine [default: \
+        "The node's address or URL, or several addresses with commas; a port alone means this machine [default: \
          {DEFAULT_HOST}:{DEFAULT_PORT}]"
     );
     flag(name, "HOST:PORT", &help)
@@ -94,7 +101,21 @@ pub(super) fn address_flag(name: &'static str) -> Arg {
 
 /// Reads the flags; without an address, the node is the default one of this machine.
 pub(super) fn read(given: &ArgMatches, address_flag: &str) -> Result<NodeLogin, ConfigError> {
-    let url = address(given, address_flag)?;
+    let mut url = address(given, address_flag)?;
+    let folder = given.get_one::<PathBuf>("folder");
+    let of_folder = folder.map(|it| init_folder::login(it)).transpose();
+    let of_folder = of_folder.map_err(|it| ConfigError::Usage(format!("--folder: {it}")))?;
+    let mut tls = TlsArgs::given(given, url.uses_tls || folder.is_some())?;
+    if let Some((of_folder, tls)) = of_folder.zip(tls.as_mut()) {
+        if !has_address(given, address_flag) {
+            url.address = of_folder.address;
+        }
+        // It is that of the default user.
+        if url.user.is_none() && !given.contains_id("user") {
+            url.password = url.password.or(of_folder.password);
+        }
+        tls.ca_cert_file = (tls.ca_cert_file.take()).or_else(|| of_folder.tls?.ca_cert_file);
+    }
     let password = given.get_one::<OsString>("pass").cloned();
     let from_environment = || std::env::var_os(PASSWORD_VARIABLE).map(OsString::into_encoded_bytes);
     Ok(NodeLogin {
@@ -103,12 +124,16 @@ pub(super) fn read(given: &ArgMatches, address_flag: &str) -> Result<NodeLogin, 
         password: (password.map(OsString::into_encoded_bytes))
             .or(url.password)
             .or_else(from_environment),
-        tls: TlsArgs::given(given, url.uses_tls)?,
+        tls,
     })
 }
 
 /// Whether the command line names a node. A tool that replaces data has no default one.
 pub(super) fn names_node(given: &ArgMatches, address_flag: &str) -> bool {
+    has_address(given, address_flag) || given.contains_id("folder")
+}
+
+fn has_address(given: &ArgMatches, address_flag: &str) -> bool {
     [address_flag, "uri", "host", "port"]
         .iter()
         .any(|it| given.contains_id(it))
@@ -124,10 +149,8 @@ fn address(given: &ArgMatches, address_flag: &str) -> Result<RedisUrl, ConfigErr
         (None, None, _) => {
             let host = host.as_deref().unwrap_or(DEFAULT_HOST);
             let port = port.as_deref().unwrap_or(DEFAULT_PORT);
-            match host.parse::<std::net::Ipv6Addr>() {
-                Ok(_) => format!("[{host}]:{port}"),
-                Err(_) => format!("{host}:{port}"),
-            }
+            let hosts = host.split(',').map(str::trim);
+            Vec::from_iter(hosts.map(|it| with_port(it, port))).join(",")
         }
         _ => {
             return Err(ConfigError::Usage(format!(
@@ -139,6 +162,14 @@ fn address(given: &ArgMatches, address_flag: &str) -> Result<RedisUrl, ConfigErr
         address,
         ..RedisUrl::default()
     })
+}
+
+/// `host:port`, with brackets around an IPv6 address.
+pub(super) fn with_port(host: &str, port: impl fmt::Display) -> String {
+    match host.parse::<std::net::Ipv6Addr>() {
+        Ok(_) => format!("[{host}]:{port}"),
+        Err(_) => format!("{host}:{port}"),
+    }
 }
 
 /// Errors do not repeat the URL, which may have a password.

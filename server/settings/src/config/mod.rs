@@ -29,13 +29,16 @@ mod import_export_tls;
 mod inert;
 mod inert_rows;
 mod init;
+pub mod init_folder;
 mod joining;
 mod login;
+mod operating;
 mod parameter;
 mod process;
 mod redis_conf;
 mod required_file;
 mod ring;
+mod rotate;
 mod sentinel;
 mod settings;
 mod status;
@@ -68,9 +71,11 @@ pub use import_export_tls::TlsArgs;
 pub use init::{InitAction, InitArgs, NewCluster, NodeSpec};
 pub use joining::{JoinSettings, SECRET_VARIABLE};
 pub use login::{NodeLogin, PASSWORD_VARIABLE};
+pub use operating::{EventsArgs, StopArgs, TopArgs};
 pub use parameter::{Changes, Get, Parameter, Section, Set, all, find, is_secret};
 pub use process::ProcessSettings;
 pub use redis_conf::{Directives, Ignored, Renamed, Renames};
+pub use rotate::{Credential, RotateArgs};
 pub use sentinel::SentinelSettings;
 pub use settings::{
     BindAddress, BufferLimit, ClientView, ClusterRedirects, DebugAccess, EvictionPolicy, Fsync,
@@ -110,6 +115,14 @@ pub enum Startup {
     Restore(RestoreArgs),
     /// Describe the cluster of a running node.
     Status(StatusArgs),
+    /// List the events of a cluster.
+    Events(EventsArgs),
+    /// Show what keeps a cluster busy.
+    Top(TopArgs),
+    /// Stop a node safely.
+    Stop(StopArgs),
+    /// Take the next step in replacing a credential of a cluster.
+    Rotate(RotateArgs),
     /// Print this on standard output and stop.
     Print(String),
 }
@@ -132,6 +145,14 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
         Some("demo") => return subcommand::parse(demo::command(), arguments, demo::read),
         Some("init") => return subcommand::parse(init::command(), arguments, init::read),
         Some("status") => return subcommand::parse(status::command(), arguments, status::read),
+        Some("events") => {
+            return subcommand::parse(operating::events(), arguments, operating::read_events);
+        }
+        Some("top") => return subcommand::parse(operating::top(), arguments, operating::read_top),
+        Some("stop") => {
+            return subcommand::parse(operating::stop(), arguments, operating::read_stop);
+        }
+        Some("rotate") => return subcommand::parse(rotate::command(), arguments, rotate::read),
         Some("compare") => return subcommand::parse(compare::command(), arguments, compare::read),
         Some("backup") => {
             return subcommand::parse(backup_tools::backup(), arguments, backup_tools::read_backup);

@@ -362,6 +362,8 @@ pub enum ClientView {
     Member,
     /// As one Redis master.
     Standalone,
+    /// The same, and the commands of operators cover all nodes.
+    Unified,
 }
 
 /// The requests that the cluster port answers with `-MOVED`. It forwards the others.

@@ -254,6 +254,28 @@ impl Store {
         last: impl FnOnce(&Settings, &[&'static Parameter]) -> Result<(), (&'static str, String)>,
     ) -> Result<Vec<&'static Parameter>, CommandError> {
         let _writer = self.writer.lock();
+        let (settings, changes) = self.changed_by(args)?;
+        if let Some((_, name, _)) = changes.iter().find(|(row, ..)| row.name == "max-clients") {
+            make_room_for_clients(&settings).map_err(|reason| failed(name, &reason))?;
+        }
+        let rows: Vec<_> = changes.into_iter().map(|(row, _, _)| row).collect();
+        last(&settings, &rows).map_err(|(name, reason)| failed(name, &reason))?;
+        settings.log_ignored_among(&rows.iter().map(|row| row.name).collect::<Vec<_>>());
+        self.layer.lock().override_here(&rows);
+        self.current.store(Arc::new(settings));
+        self.version.fetch_add(1, Ordering::Release);
+        Ok(rows)
+    }
+
+    /// Checks the pairs in `args`, and changes nothing.
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    pub fn check(&self, args: Args<'_>) -> Result<(), CommandError> {
+        self.changed_by(args).map(drop)
+    }
+
+    fn changed_by<'a>(&self, args: Args<'a>) -> Result<(Settings, Vec<Change<'a>>), CommandError> {
         let mut settings = Settings::clone(&self.load());
         let changes = changes(args, &settings)?;
         for (row, name, value) in &changes {
@@ -265,16 +287,7 @@ impl Store {
             }
             set_value(row, value, &mut settings).map_err(|reason| failed(name, &reason))?;
         }
-        if let Some((_, name, _)) = changes.iter().find(|(row, ..)| row.name == "max-clients") {
-            make_room_for_clients(&settings).map_err(|reason| failed(name, &reason))?;
-        }
-        let rows: Vec<_> = changes.into_iter().map(|(row, _, _)| row).collect();
-        last(&settings, &rows).map_err(|(name, reason)| failed(name, &reason))?;
-        settings.log_ignored_among(&rows.iter().map(|row| row.name).collect::<Vec<_>>());
-        self.layer.lock().override_here(&rows);
-        self.current.store(Arc::new(settings));
-        self.version.fetch_add(1, Ordering::Release);
-        Ok(rows)
+        Ok((settings, changes))
     }
 
     /// Reads the file again and applies the parameters that have changed in it since it was last

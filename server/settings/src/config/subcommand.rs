@@ -60,7 +60,9 @@ pub(super) fn parse(
     // As a health check, `status -h HOST` would otherwise print the help and always pass.
     let names_host =
         |pair: &[OsString]| pair[0] == "-h" && !pair[1].to_string_lossy().starts_with('-');
-    if command.get_name() == "bailiwick status" && arguments.windows(2).any(names_host) {
+    let name = command.get_name();
+    if matches!(name, "bailiwick status" | "bailiwick stop") && arguments.windows(2).any(names_host)
+    {
         let advice = "-h prints the help; name the node with --host";
         return Err(ConfigError::Usage(advice.to_owned()));
     }

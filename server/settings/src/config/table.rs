@@ -40,7 +40,8 @@ pub(super) static WORKING: &[Parameter] = rows! {
              needs this to survive the restart of a node";
         client_view "client-view": ClientView::WORDS.kind(), "member", AtRunTime,
             "What clients see on the other ports: standalone is one Redis master, which suits all \
-             libraries; member shows the node's role and its cluster";
+             libraries; unified also makes CLIENT, SLOWLOG, MONITOR, HOTKEYS and CONFIG SET cover \
+             all nodes; member shows the node's role and its cluster";
         unixsocket "unixsocket": TEXT, "", AtStart,
             "Path of a Unix socket to also listen on; empty for none";
         "unixsocketperm": PERMISSIONS, "0", AtStart,

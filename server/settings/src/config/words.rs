@@ -63,7 +63,7 @@ pub(super) use words;
 
 words!(DefaultChannels { "allchannels" => All, "resetchannels" => None });
 
-words!(ClientView { "member" => Member, "standalone" => Standalone });
+words!(ClientView { "member" => Member, "standalone" => Standalone, "unified" => Unified });
 
 words!(ClusterRedirects { "yes" => All, "keys" => Keys, "no" => None });
 

@@ -139,6 +139,14 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
     }
 }
 
+/// Returns the first certificate of a PEM text, in DER.
+#[must_use]
+pub fn first_certificate(pem: &str) -> Option<Vec<u8>> {
+    let mut blocks = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
+    let block = blocks.find(|block| block.label == "CERTIFICATE")?;
+    Some(block.contents)
+}
+
 /// Returns the first and the last valid second, since 1970, of the certificate in a PEM text that is
 /// for the public key with this encoding; of several, the latest.
 #[must_use]

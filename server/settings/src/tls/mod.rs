@@ -35,7 +35,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ServerConfig};
 
 use certificate::{CertificateFields, Purpose};
-pub use certificate::{common_name, validity_for_key};
+pub use certificate::{common_name, first_certificate, validity_for_key};
 pub use expiry::CertificateExpiry;
 pub use init_authority::{INIT_CA_FILE, INIT_CA_ORGANIZATION};
 pub use record_budget::RecordBudget;
@@ -97,6 +97,12 @@ impl Tls {
     #[must_use]
     pub fn expiry(&self) -> Option<CertificateExpiry> {
         CertificateExpiry::of(&self.shown.load().as_deref()?.certificates)
+    }
+
+    /// The certificate in use, in DER.
+    #[must_use]
+    pub fn certificate(&self) -> Option<Vec<u8>> {
+        Some(self.shown.load().as_deref()?.certificates.first()?.to_vec())
     }
 
     /// Whether the certificate in use is valid for a host name or IP address.

@@ -9,10 +9,11 @@ use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_settings::clock;
 use bailiwick_state_machine::commands::CommandError;
 
+use super::control::Viewer;
 use super::line::flags;
 use super::switch;
 use crate::clients::{Client, ClientFlag};
-use crate::commands::NodeContext;
+use crate::node::Node;
 
 /// The letters that Redis or Valkey show as flags. Some never occur here.
 const FLAG_LETTERS: &[u8] = b"OSMPxbtRBdcuAUreTIiEN";
@@ -54,7 +55,7 @@ impl<'a> ClientFilter<'a> {
     pub(crate) fn parse(
         mut args: Args<'a>,
         mut skips_own: bool,
-        context: &NodeContext<'_>,
+        node: &Node,
     ) -> Result<Self, CommandError> {
         let mut conditions: Vec<(ClientCondition<'a>, bool)> = Vec::new();
         while !args.is_empty() {
@@ -69,7 +70,7 @@ impl<'a> ClientFilter<'a> {
             let (name, holds) = (negated.unwrap_or(&word), negated.is_none());
             let (condition, values) = match name {
                 b"id" => ids(args.from(1))?,
-                _ => (ClientCondition::parse((name, holds), value, context)?, 1),
+                _ => (ClientCondition::parse((name, holds), value, node)?, 1),
             };
             let kind = std::mem::discriminant(&condition);
             let mut earlier = conditions.iter_mut();
@@ -89,14 +90,22 @@ impl<'a> ClientFilter<'a> {
         })
     }
 
+    /// Returns the IDs of which a client must have one, if the filter names any.
+    pub(super) fn ids(&self) -> Option<&BTreeSet<u64>> {
+        self.conditions.iter().find_map(|it| match it {
+            (ClientCondition::Ids(ids), true) => Some(ids),
+            _ => None,
+        })
+    }
+
     /// Returns the selected clients, in the order in which they connected.
-    pub(crate) fn select(&self, context: &NodeContext<'_>) -> Vec<Arc<Client>> {
-        let (own_id, now_ms) = (context.session.client.id, clock::monotonic_ms());
-        let mut clients = context.node.clients.all();
+    pub(super) fn select(&self, node: &Node, viewer: Viewer) -> Vec<Arc<Client>> {
+        let (here, now_ms) = (node.id(), clock::monotonic_ms());
+        let mut clients = node.clients.all();
         clients.retain(|client| {
-            let mut conditions = self.conditions.iter();
-            !(self.skips_own && client.id == own_id)
-                && conditions.all(|(condition, holds)| condition.holds(client, now_ms) == *holds)
+            let (id, mut conditions) = (viewer.id_of(here, client), self.conditions.iter());
+            !(self.skips_own && viewer.is(here, client))
+                && conditions.all(|(it, holds)| it.holds(client, id, now_ms) == *holds)
         });
         clients
     }
@@ -106,7 +115,7 @@ impl<'a> ClientCondition<'a> {
     fn parse(
         (name, holds): (&[u8], bool),
         value: &'a [u8],
-        context: &NodeContext<'_>,
+        node: &Node,
     ) -> Result<Self, CommandError> {
         let shown = String::from_utf8_lossy(value);
         let not = if holds { "" } else { "NOT-" };
@@ -121,7 +130,7 @@ impl<'a> ClientCondition<'a> {
             b"lib-ver" => Self::LibraryVersion(value),
             b"maxage" if holds => Self::MinAgeSeconds(seconds(value, "maxage")?),
             b"idle" if holds => Self::MinIdleSeconds(seconds(value, "idle")?),
-            b"user" if context.node.users.get(&shown).is_some() => Self::User(value),
+            b"user" if node.users.get(&shown).is_some() => Self::User(value),
             b"user" => return refuse(format!("No such user '{shown}'")),
             b"flags" if value.iter().all(|it| FLAG_LETTERS.contains(it)) => Self::Flags(value),
             b"flags" => {
@@ -130,7 +139,7 @@ impl<'a> ClientCondition<'a> {
                     "Unknown flags found in the {filter} filter: {shown}"
                 ));
             }
-            b"db" => match (parse_canonical_int(value), databases(context) as i64) {
+            b"db" => match (parse_canonical_int(value), databases(node) as i64) {
                 (Some(number), end) if (0..end).contains(&number) => Self::Database(number as u32),
                 (Some(_), end) => {
                     return refuse(format!(
@@ -144,11 +153,11 @@ impl<'a> ClientCondition<'a> {
         })
     }
 
-    fn holds(&self, client: &Client, now_ms: i64) -> bool {
+    fn holds(&self, client: &Client, id: u64, now_ms: i64) -> bool {
         let is_given = |text: &str, wanted: &[u8]| !text.is_empty() && text.as_bytes() == wanted;
         let seconds_since = |ms: i64| (now_ms - ms) / 1000;
         match *self {
-            Self::Ids(ref ids) => ids.contains(&client.id),
+            Self::Ids(ref ids) => ids.contains(&id),
             Self::Class(class) => class.holds(client),
             Self::Address(address) => client.address.as_bytes() == address,
             Self::LocalAddress(address) => client.local_address.as_bytes() == address,
@@ -216,8 +225,8 @@ fn ids<'a>(args: Args<'_>) -> Result<(ClientCondition<'a>, usize), CommandError>
 }
 
 /// Returns the number of databases. A node outside the root group has it from the directory.
-fn databases(context: &NodeContext<'_>) -> usize {
-    bailiwick_control::databases::in_force(&context.node.core).max(1)
+fn databases(node: &Node) -> usize {
+    bailiwick_control::databases::in_force(&node.core).max(1)
 }
 
 fn seconds(value: &[u8], name: &str) -> Result<i64, CommandError> {

@@ -5,6 +5,9 @@
 //! without a cluster, or with `client-view standalone`, answers as Redis does when its cluster
 //! support is disabled.
 
+pub(crate) mod activity;
+pub(super) mod credentials;
+pub(crate) mod events;
 pub(super) mod joining;
 pub(super) mod links;
 pub(super) mod members;
@@ -12,6 +15,7 @@ pub(super) mod plan;
 pub(super) mod ring;
 pub(super) mod slot_stats;
 pub(super) mod status;
+pub(super) mod stop;
 pub(super) mod transactions;
 pub(super) mod upgrade;
 

@@ -6,7 +6,7 @@
 //! others at once.
 
 mod backup;
-pub(super) mod keyspace;
+mod keyspace;
 mod limits;
 mod master;
 mod modules;
@@ -25,11 +25,12 @@ use bailiwick_directory::cluster_file::Port;
 use bailiwick_frame::Args;
 use bailiwick_group::attention::Condition;
 use bailiwick_settings::logging::escape_controls;
+use bailiwick_state_machine::commands::is_option;
 
 use super::group::overview::Overview;
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::counters::Counter;
-use crate::node::Node;
+use crate::node::{Node, key_counts};
 
 /// Text in the form of INFO: headings and fields.
 #[derive(Default)]
@@ -60,6 +61,11 @@ impl Lines {
         self.field(&format!("{name}_human"), human(bytes));
     }
 
+    fn drop_values_with_colons(&mut self) {
+        let lines = self.0.split_inclusive('\n');
+        self.0 = lines.filter(|it| it.matches(':').count() < 2).collect();
+    }
+
     /// Returns the text.
     pub(super) fn into_text(self) -> String {
         self.0
@@ -83,6 +89,8 @@ enum Content {
     Node(fn(&Node, &mut Lines)),
     /// The contents depend on the port.
     Port(fn(&Node, Port, &mut Lines)),
+    /// The contents depend on whether the client's commands cover all nodes.
+    Scope(fn(&Node, bool, &mut Lines)),
     Group(GroupContent),
     /// The function for a request that names the section, which may take long, and for others.
     Walk(Walker, fn(&Node, &mut Lines)),
@@ -194,7 +202,7 @@ static SECTIONS: &[InfoSection] = &[
     InfoSection {
         title: "Keyspace",
         by_default: true,
-        content: Content::Node(keyspace::keyspace),
+        content: Content::Scope(keyspace::keyspace),
     },
     InfoSection {
         title: "Keysizes",
@@ -208,6 +216,12 @@ fn cluster(node: &Node, port: Port, lines: &mut Lines) {
     state::cluster(node, port, lines);
     if node.has_standalone_view() && node.settings.cluster().is_some() {
         super::cluster::write_health(node, lines);
+    }
+    if node.has_unified_view() && node.settings.cluster().is_some() {
+        lines.field(
+            "keyspace_groups_uncounted",
+            key_counts::of_cluster(node).uncounted,
+        );
     }
 }
 
@@ -223,12 +237,17 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
     };
     let sections = SECTIONS.iter().filter(|section| is_wanted(section, wanted));
     let sections = Vec::from_iter(sections.map(|section| (section, may_walk(section))));
+    let covers_cluster = context.covers_cluster();
+    // Ray splits each line of this reply at its colons, and ends unless it gets two parts.
+    let is_plain = covers_cluster && wanted.len() == 1 && is_option(wanted, 0, "cluster");
     let begin = move |node: &Node| {
-        Vec::from_iter(
-            sections
-                .iter()
-                .map(|(section, may_walk)| section.begin(node, port, *may_walk)),
-        )
+        Vec::from_iter(sections.iter().map(|(section, may_walk)| {
+            let mut part = section.begin(node, (port, covers_cluster), *may_walk);
+            if is_plain {
+                part.lines.drop_values_with_colons();
+            }
+            part
+        }))
     };
     let is_for_sentinel = context.session.client.name.lock().starts_with(SENTINEL);
     // Sections wait for a group that runs a long script, which must not stall this thread's clients.
@@ -252,7 +271,7 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
 }
 
 impl InfoSection {
-    fn begin(&self, node: &Node, port: Port, may_walk: bool) -> Part {
+    fn begin(&self, node: &Node, (port, covers_cluster): (Port, bool), may_walk: bool) -> Part {
         let (mut lines, mut walk) = (Lines::under(self.title), None);
         let rest = match self.content {
             Content::Node(write) => {
@@ -261,6 +280,10 @@ impl InfoSection {
             }
             Content::Port(write) => {
                 write(node, port, &mut lines);
+                None
+            }
+            Content::Scope(write) => {
+                write(node, covers_cluster, &mut lines);
                 None
             }
             Content::Group(write) => Some(write),

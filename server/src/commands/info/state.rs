@@ -18,7 +18,6 @@ use bailiwick_settings::config::Storage;
 use bailiwick_settings::system;
 use bailiwick_state_machine::commands::Scripts;
 
-use super::keyspace::{self, Detail};
 use super::{Lines, newer, percent, ratio, redis};
 use crate::commands::basic::{REDIS_VERSION, mode_name};
 use crate::commands::cluster::upgrade::finishes_in_s;
@@ -27,6 +26,7 @@ use crate::commands::memory::committed_bytes;
 use crate::counters::clients::CLIENTS;
 use crate::counters::memory::{LIMIT, MACHINE, RESIDENT, USED};
 use crate::node::Node;
+use crate::node::key_counts::{self, Detail};
 use crate::residency::breaches;
 
 const SECONDS_A_DAY: u64 = 24 * 3600;
@@ -133,7 +133,7 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn of(node: &Node) -> Self {
         let used = (USED.read)(node);
-        let databases = keyspace::databases(node, Detail::Structure);
+        let databases = key_counts::of_node(node, Detail::Structure);
         let overhead: u64 = databases.values().map(|it| it.structure_bytes).sum();
         Self {
             used,

@@ -9,7 +9,7 @@ use bailiwick_state_machine::state::as_sent;
 
 use super::meter::item_replies;
 use crate::connection::caller::Caller;
-use crate::hotkeys::Usage;
+use crate::hotkeys::{Part, Usage};
 
 /// Counts a command, if keys are counted. `read_in` is its group, if it ran here without the log.
 #[inline]
@@ -25,7 +25,8 @@ pub(crate) fn count_keys(
         && let Some((command, args)) = as_sent(command, args)
         && caller.node.rule_against(args.iter().skip(1)).is_none()
     {
-        hotkeys.count(command, args, Usage::of(args, nanos, reply_bytes), read_in);
+        let usage = Usage::of(args, nanos, reply_bytes);
+        hotkeys.count((command, args), usage, read_in, Part::Gateway);
     }
 }
 

@@ -3,6 +3,7 @@
 //! *Invariant: they change neither the way of a request nor its reply.*
 
 pub(super) mod across;
+pub(super) mod audit;
 pub(super) mod hot_keys;
 pub(super) mod meter;
 pub(super) mod monitors;
@@ -68,6 +69,7 @@ impl Observers {
         if proposal.request.times_each {
             count_item_keys(caller, proposal, start);
         }
+        audit::end_proposal(caller, proposal, start);
         self.note_answered(caller, proposal, elapsed_ns, is_across);
     }
 

@@ -7,11 +7,12 @@ use bailiwick_frame::Args;
 use bailiwick_group::attention::Condition;
 use bailiwick_group::proposal::{Item, ItemCall, Proposal, ProposalRequest};
 use bailiwick_settings::clock;
-use bailiwick_state_machine::commands::{CommandRef, Flag, Handler, NodeCommand, lookup};
+use bailiwick_state_machine::commands::{CommandRef, Flag, Handler, NodeCommand, Outcome, lookup};
 use bailiwick_state_machine::state::as_sent;
 
 use super::Observers;
 use crate::clients::ClientFlag;
+use crate::commands::NO_THREAD;
 use crate::connection::caller::Caller;
 use crate::connection::transaction::is_exec;
 use crate::node::{Node, redact};
@@ -20,6 +21,26 @@ use crate::node::{Node, redact};
 #[inline]
 pub(crate) fn is_monitored(caller: &Caller) -> bool {
     caller.node.attention.has(Condition::Monitored)
+}
+
+/// Makes the client a monitor. Once this has returned, it sees all requests.
+pub(crate) async fn begin(caller: &Caller) -> Outcome {
+    let (node, client) = (&caller.node, &caller.client);
+    if client.has(ClientFlag::Monitor) {
+        return Ok(());
+    }
+    if caller.session.covers_cluster(node) {
+        let tapped = node
+            .monitor_cluster(client.clone())
+            .map_err(|_| NO_THREAD)?;
+        client.set(ClientFlag::Monitor, true);
+        // Its sender is dropped when the other nodes have been asked.
+        let _ = tapped.await;
+    } else {
+        node.monitors.add(client.clone(), &node.attention);
+        client.set(ClientFlag::Monitor, true);
+    }
+    Ok(())
 }
 
 impl Observers {

@@ -24,6 +24,7 @@ use super::ask::Asking;
 use super::join::all;
 use super::{Routing, note_involved, reroute, target_of_key};
 use crate::connection::caller::Caller;
+use crate::connection::measure::audit;
 use crate::connection::measure::hot_keys::count_keys;
 use crate::connection::pushes::track::CacheChecks;
 use crate::session::Weights;
@@ -58,6 +59,7 @@ impl Routing {
         caller.note_asked((command, args), started, &involved);
         let reply = caller.reply_of(command, outcome);
         count_keys(caller, (command, args), nanos, reply.len(), None);
+        audit::end(caller, command, &reply);
         if command.is_write() {
             for target in FanOutRequest::new(caller, command).targets_of(command, args) {
                 caller.session.marks.note_write(target);

@@ -217,7 +217,7 @@ async fn answer(caller: &Caller, question: &Question) -> Result<Vec<u8>, Command
     // The command runs in a session of its own, so it does not change the client's.
     let own = &caller.session;
     let mut session = Session::new(own.client.clone(), own.port, own.login.user.clone());
-    (session.protocol, session.database) = (protocol, database);
+    (session.protocol, session.database, session.scope) = (protocol, database, own.scope);
     if which == NodeCommand::Wait {
         // Scripts do not wait: like transactions, they get the current count.
         (session.marks, session.runs_transaction) = (own.marks.clone(), true);

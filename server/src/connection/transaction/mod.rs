@@ -29,6 +29,7 @@ use bailiwick_state_machine::state::{State, Watched};
 use bailiwick_transaction::locks_whole_groups;
 
 use super::caller::Caller;
+use super::measure::audit;
 use super::measure::monitors::{self, is_monitored};
 use super::pushes::track::CacheChecks;
 use super::routing::across::{can_span, may_lock_whole_groups};
@@ -115,9 +116,8 @@ impl Transactions {
         };
         let target = only.unwrap_or(ROOT_GROUP.into());
         if is_unchanged {
-            let (node, session) = (&caller.node, &caller.session);
             for step in &queued.steps {
-                node.audit_flush(&session.client, step.command, session.database);
+                audit::begin(caller, step.command);
                 if is_monitored(caller) {
                     let args = transaction.arguments.get(step.request);
                     monitors::show(caller, step.command, args);

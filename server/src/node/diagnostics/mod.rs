@@ -20,8 +20,8 @@ use bailiwick_runtime::{threads, wait};
 use bailiwick_state_machine::state::{PROXIED, TimedCommand};
 
 use super::Node;
-use crate::hotkeys::Usage;
-use crate::slowlog::via_node;
+use crate::hotkeys::{Part, Usage};
+use crate::slowlog::SlowClient;
 use message::DiagnosticMessage;
 
 /// Time between two reports of a member on its reads.
@@ -38,12 +38,16 @@ impl Node {
         } = timed;
         if self.hotkeys.is_on() && self.rule_against(args.iter().skip(1)).is_none() {
             let usage = Usage::of(args, nanos, timed.reply_bytes);
+            let read_in = batch.reads.then_some(batch.group);
             self.hotkeys
-                .count(command, args, usage, batch.reads.then_some(batch.group));
+                .count((command, args), usage, read_in, self.part_in(batch));
         }
         self.note_run_time(command, nanos);
         let from = NodeId((batch.origin.0 & !PROXIED).into());
-        let client = || (String::new(), via_node("", from.0));
+        let client = || SlowClient {
+            via: Some(from.0),
+            ..SlowClient::default()
+        };
         if let Some(entry) = self.record_slow(command, args, nanos / 1000, client) {
             let request = timed.place.request;
             self.send_diagnostic(
@@ -54,6 +58,17 @@ impl Node {
                     request,
                 },
             );
+        }
+    }
+
+    /// Members time the commands of their own clients. Those of other nodes count where they are read,
+    /// or on the leader.
+    fn part_in(&self, batch: BatchName) -> Part {
+        let group = self.core.group_replicas.get(batch.group);
+        let leads = group.is_some_and(|it| it.standing().leads());
+        match batch.reads || leads && batch.origin.0 & PROXIED != 0 {
+            true => Part::Executor,
+            false => Part::Replica,
         }
     }
 
@@ -88,7 +103,7 @@ impl Node {
             return false;
         };
         let mut orders = BTreeMap::<NodeId, BTreeSet<GroupId>>::new();
-        if let Some(topology) = self.topology() {
+        if let Some(topology) = self.topology().filter(|_| !status.is_shared) {
             for (id, group) in topology
                 .groups
                 .iter()
@@ -149,7 +164,7 @@ impl Node {
             } => {
                 self.slowlog
                     .lock()
-                    .name_client(entry, from.0, address, &name);
+                    .name_client(entry, from.0, address, name);
             }
             DiagnosticMessage::Order { tracking, groups } => {
                 if let Some(report) = self.hotkeys.take_order(from, tracking, groups) {

@@ -6,6 +6,7 @@ mod clocks;
 mod leaders;
 mod limits;
 mod maintenance;
+mod majority;
 mod network;
 mod reachability;
 mod readers;
@@ -124,7 +125,11 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     };
     status.problems = found;
     let clock_advice = [clocks::disagreement(status), clocks::advice(status)];
-    status.advice = Vec::from_iter(differing_views(status));
+    status.advice = majority::explanations(status);
+    status.advice.extend(differing_views(status));
+    let differing = super::settings::take_differences(status);
+    status.advice.extend(differing);
+    majority::note_who_may_stop(status);
     status.advice.extend(clock_advice.into_iter().flatten());
     status.advice.extend(leaders::advice(status));
 }
@@ -140,7 +145,7 @@ fn differing_views(status: &ClusterStatus) -> Option<String> {
     });
     (!member.is_empty() && !standalone.is_empty()).then(|| {
         format!(
-            "Nodes differ in client-view: it is member on {}, and standalone on {}. A library may \
+            "Nodes differ in client-view: it is member on {}, and standalone or unified on {}. A library may \
              work with only some of them. Choose one view with CONFIG CLUSTER SET client-view.",
             list(&member),
             list(&standalone)
@@ -276,18 +281,24 @@ fn in_doubt(status: &ClusterStatus, group: &GroupStatus) -> Option<Problem> {
 /// Whether some keys of an open prefix cannot be read or written.
 pub(crate) fn lacks_quorum(status: &ClusterStatus, prefix: &PrefixStatus) -> bool {
     let open = prefix.served_open();
-    open.is_some_and(|open| copies_left(status, open) < open.read.max(open.write))
+    open.is_some_and(|open| {
+        copies_left(status, open, |id| status.is_connected(id)) < open.read.max(open.write)
+    })
 }
 
 /// Returns the number of copies within reach, of the key that has the fewest.
-fn copies_left(status: &ClusterStatus, open: &OpenPrefixStatus) -> usize {
+fn copies_left(
+    status: &ClusterStatus,
+    open: &OpenPrefixStatus,
+    is_there: impl Fn(u64) -> bool,
+) -> usize {
     // The nodes of each region, and those of them that are away.
     let mut regions = BTreeMap::<Option<&str>, (usize, usize)>::new();
     for id in &open.nodes {
         let region = status.find_node(*id).map(|node| &*node.region);
         let (nodes, away) = regions.entry(region).or_default();
         *nodes += 1;
-        *away += usize::from(!status.is_connected(*id));
+        *away += usize::from(!is_there(*id));
     }
     // Each region gets a copy before any gets a second one.
     let placed = |rounds: usize| regions.values().map(|it| it.0.min(rounds)).sum::<usize>();

@@ -21,6 +21,7 @@ fn cluster(away: &[u64]) -> ClusterStatus {
             members: vec![1, 4, 7],
             leader: Some(1),
             rule: None,
+            without_data: Vec::new(),
         }],
         prefixes: vec![PrefixStatus::new(b"", "root".to_owned(), None)],
         ..ClusterStatus::default()
@@ -313,6 +314,7 @@ fn a_spread_prefix_depends_on_the_groups_of_its_slots_and_not_on_its_home() {
             members: vec![1],
             leader: (name != lost).then_some(1),
             rule: None,
+            without_data: Vec::new(),
         };
         let run = |(first_slot, last_slot, group): (u16, u16, &str)| SlotRunStatus {
             first_slot,

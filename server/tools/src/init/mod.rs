@@ -12,31 +12,36 @@
 //! a node that loses its disk cannot begin a second cluster. Further nodes join, so that no other
 //! node's files change.
 //!
-//! *Invariant: no existing file is changed, and a run that fails leaves no file.*
+//! *Invariant: no existing file is changed, and a run that fails leaves no file.* Only a `rotation`
+//! replaces files.
 
 mod certificates;
 mod new_files;
 mod next_steps;
 mod records;
+mod rotation;
 mod templates;
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bailiwick_backup::moment::Moment;
 use bailiwick_directory::text_file;
+use bailiwick_services::credentials::hex;
+use bailiwick_services::node_client::NodeClient;
 use bailiwick_settings::clock;
-use bailiwick_settings::config::{InitAction, InitArgs, NewCluster, NodeSpec};
+use bailiwick_settings::config::{InitAction, InitArgs, NewCluster, NodeSpec, init_folder};
 
 use crate::Completion;
 use certificates::{CertificateAuthority, KeyPairFiles};
 use new_files::NewFiles;
 use records::{ClusterRecord, NodeRecord, Setup};
+pub use rotation::rotate;
 
 const CA_CERTIFICATE: &str = bailiwick_settings::tls::INIT_CA_FILE;
 const CA_KEY: &str = "ca.key";
-const PASSWORD: &str = "password";
+const PASSWORD: &str = init_folder::PASSWORD_FILE;
 const CLUSTER_SECRET: &str = "cluster.secret";
 const BACKUP_KEY: &str = "backup.key";
 const CLUSTER_FILE: &str = "cluster.toml";
@@ -62,7 +67,14 @@ pub fn init(args: &InitArgs) -> Result<Completion> {
     let steps = match &args.action {
         InitAction::Create(cluster) => create(args, cluster)?,
         InitAction::Add(nodes) => add(args, nodes)?,
-        InitAction::Renew => renew(args)?,
+        InitAction::Renew => {
+            let (setup, now) = (
+                Setup::read(&args.out, &args.name)?,
+                Moment(clock::now_ms()).to_string(),
+            );
+            let day = now.split(' ').next().unwrap_or_default();
+            renew(&setup, &args.out, Path::new(&format!("renewal-{day}")))?
+        }
     };
     // The files are written, also if nobody reads on.
     let _ = std::io::stdout().write_all(steps.as_bytes());
@@ -76,16 +88,21 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
         args.out.display()
     );
     let mut setup = Setup::new(ClusterRecord::of(&args.name, cluster));
-    let nodes = setup.add(&cluster.nodes)?;
-    let credentials = Credentials {
-        authority: CertificateAuthority::generate(&args.name)?,
-        password: random_hex(16)?,
-        cluster_secret: random_hex(32)? + "\n",
-        backup_key: match cluster.backup_to {
-            Some(_) => Some(random_hex(32)? + "\n"),
-            None => None,
+    let nodes = setup.add(&cluster.nodes, |_| Ok(false))?;
+    let mut credentials = match &cluster.credentials_from {
+        Some(folder) => read_credentials(&Setup::read(folder, &args.name)?, folder)?,
+        None => Credentials {
+            authority: CertificateAuthority::generate(&args.name)?,
+            password: random_hex(16)?,
+            cluster_secret: String::new(),
+            backup_key: None,
         },
     };
+    // Nodes of a lost cluster that come back must not be let in.
+    credentials.cluster_secret = random_hex(32)? + "\n";
+    if cluster.backup_to.is_some() && credentials.backup_key.is_none() {
+        credentials.backup_key = Some(random_hex(32)? + "\n");
+    }
     let url = setup.url(&credentials.password);
     let mut files = NewFiles::default();
     files.public(CA_CERTIFICATE, &credentials.authority.files.certificate);
@@ -104,16 +121,9 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
 
 fn add(args: &InitArgs, specs: &[NodeSpec]) -> Result<String> {
     let mut setup = Setup::read(&args.out, &args.name)?;
-    let credentials = Credentials {
-        authority: read_authority(args)?,
-        password: read(&args.out, PASSWORD)?.trim().to_owned(),
-        cluster_secret: read(&args.out, CLUSTER_SECRET)?,
-        backup_key: match setup.cluster.backup_to {
-            Some(_) => Some(read(&args.out, BACKUP_KEY)?),
-            None => None,
-        },
-    };
-    let (nodes, mut files) = (setup.add(specs)?, NewFiles::default());
+    let credentials = read_credentials(&setup, &args.out)?;
+    let nodes = setup.add(specs, |node| is_forgotten(&args.out, node))?;
+    let mut files = NewFiles::default();
     for node in &nodes {
         add_node(&mut files, &setup, node, &credentials)?;
     }
@@ -122,23 +132,38 @@ fn add(args: &InitArgs, specs: &[NodeSpec]) -> Result<String> {
     Ok(next_steps::after_add(&setup, &nodes, &args.out) + &warning)
 }
 
-fn renew(args: &InitArgs) -> Result<String> {
-    let (setup, authority) = (Setup::read(&args.out, &args.name)?, read_authority(args)?);
-    let now = Moment(clock::now_ms()).to_string();
-    let day = now.split(' ').next().unwrap_or_default();
-    let (renewal, mut files) = (PathBuf::from(format!("renewal-{day}")), NewFiles::default());
+/// Whether the cluster has no node at the address of this one any more.
+fn is_forgotten(folder: &Path, node: &NodeRecord) -> Result<bool> {
+    let login = init_folder::login(folder).map_err(anyhow::Error::msg)?;
+    let status =
+        NodeClient::log_in(&login)?.expect_json::<serde_json::Value>(&[b"CLUSTER", b"STATUS"])?;
+    let nodes = status["nodes"]
+        .as_array()
+        .context("the status has no nodes")?;
+    let address = records::address(&node.host, node.port);
+    let is_there = |it: &serde_json::Value| {
+        it["address"]
+            .as_str()
+            .is_some_and(|it| it.eq_ignore_ascii_case(&address))
+    };
+    Ok(!nodes.iter().any(is_there))
+}
+
+/// Writes new certificates into the directory `renewal` of a cluster's folder.
+fn renew(setup: &Setup, folder: &Path, renewal: &Path) -> Result<String> {
+    let (authority, mut files) = (read_authority(setup, folder)?, NewFiles::default());
     ensure!(
-        !args.out.join(&renewal).exists(),
+        !folder.join(renewal).exists(),
         "{} has today's certificates; use those, or remove it first",
-        args.out.join(&renewal).display()
+        folder.join(renewal).display()
     );
-    for node in &setup.nodes {
-        let folder = renewal.join(node.folder());
-        add_certificate(&mut files, &folder, &authority, &setup.names_of(node))?;
+    for node in setup.current_nodes() {
+        let place = renewal.join(node.folder());
+        add_certificate(&mut files, &place, &authority, &setup.names_of(node))?;
     }
-    files.write_into(&args.out)?;
+    files.write_into(folder)?;
     let warning = authority.warning().unwrap_or_default();
-    Ok(next_steps::after_renew(&setup, &args.out, &renewal) + &warning)
+    Ok(next_steps::after_renew(setup, folder, renewal) + &warning)
 }
 
 fn add_node(
@@ -183,13 +208,25 @@ fn add_secrets(files: &mut NewFiles, folder: &Path, credentials: &Credentials) {
     }
 }
 
-fn read_authority(args: &InitArgs) -> Result<CertificateAuthority> {
+fn read_credentials(setup: &Setup, folder: &Path) -> Result<Credentials> {
+    Ok(Credentials {
+        authority: read_authority(setup, folder)?,
+        password: read(folder, PASSWORD)?.trim().to_owned(),
+        cluster_secret: read(folder, CLUSTER_SECRET)?,
+        backup_key: match setup.cluster.backup_to {
+            Some(_) => Some(read(folder, BACKUP_KEY)?),
+            None => None,
+        },
+    })
+}
+
+fn read_authority(setup: &Setup, folder: &Path) -> Result<CertificateAuthority> {
     let files = KeyPairFiles {
-        certificate: read(&args.out, CA_CERTIFICATE)?,
-        key: read(&args.out, CA_KEY)?,
+        certificate: read(folder, CA_CERTIFICATE)?,
+        key: read(folder, CA_KEY)?,
     };
-    CertificateAuthority::load(&args.name, files)
-        .with_context(|| format!("cannot use {}", args.out.join(CA_KEY).display()))
+    CertificateAuthority::load(&setup.cluster.name, files)
+        .with_context(|| format!("cannot use {}", folder.join(CA_KEY).display()))
 }
 
 fn read(directory: &Path, name: impl AsRef<Path>) -> Result<String> {
@@ -201,5 +238,5 @@ fn read(directory: &Path, name: impl AsRef<Path>) -> Result<String> {
 fn random_hex(bytes: usize) -> Result<String> {
     let mut random = vec![0; bytes];
     aws_lc_rs::rand::fill(&mut random).map_err(|_| anyhow!("the system has no random numbers"))?;
-    Ok(Vec::from_iter(random.iter().map(|byte| format!("{byte:02x}"))).concat())
+    Ok(hex(&random))
 }

@@ -40,7 +40,7 @@ pub(super) fn after_add(setup: &Setup, nodes: &[NodeRecord], out: &Path) -> Stri
 }
 
 pub(super) fn after_renew(setup: &Setup, out: &Path, renewal: &Path) -> String {
-    let hosts = Vec::from_iter(setup.nodes.iter().map(|it| it.host.as_str())).join(", ");
+    let hosts = Vec::from_iter(setup.current_nodes().map(|it| it.host.as_str())).join(", ");
     let records = shown(&out.join("records"));
     format!(
         "Wrote new certificates for {hosts} to {}.
@@ -74,13 +74,12 @@ fn start(setup: &Setup, nodes: &[NodeRecord], out: &Path) -> String {
 }
 
 fn status(out: &Path) -> String {
-    let (url, ca) = (shown(&out.join(URL)), shown(&out.join(CA_CERTIFICATE)));
-    format!("bailiwick status -u \"$(cat {url})\" --cacert {ca}")
+    format!("bailiwick status --folder {}", shown(out))
 }
 
 fn notes(setup: &Setup, out: &Path) -> Vec<String> {
     let mut notes = vec![format!(
-        "Keep {} private. You need it to add nodes and to renew certificates.",
+        "Keep {} private. You need it to add nodes and to rotate credentials.",
         shown(out)
     )];
     notes.push(match setup.cluster.backup_to {
@@ -96,7 +95,8 @@ fn notes(setup: &Setup, out: &Path) -> Vec<String> {
         ));
     } else if setup.cluster.hostname.is_none() {
         notes.push(
-            "The URL names node 1. Any node serves all keys, so use another one while it is down."
+            "The URL names node 1, but any node serves all keys. To name a load balancer for all, see \
+             bailiwick rotate --help."
                 .to_owned(),
         );
     }
@@ -109,6 +109,6 @@ fn notes(setup: &Setup, out: &Path) -> Vec<String> {
     notes
 }
 
-fn shown(path: &Path) -> String {
+pub(super) fn shown(path: &Path) -> String {
     shell_word(&path.to_string_lossy())
 }

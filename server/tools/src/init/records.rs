@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bailiwick_directory::cluster_file::{Address, DEFAULT_REGION};
+use bailiwick_settings::config::init_folder::node_record_path;
 use bailiwick_settings::config::{NewCluster, NodeSpec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::new_files::NewFiles;
 
-const CLUSTER_RECORD: &str = "records/cluster.json";
+pub(super) const CLUSTER_RECORD: &str = "records/cluster.json";
 
 /// The share of a machine's memory for data, in percent. The rest is for buffers, checkpoints and
 /// the system.
@@ -33,6 +34,12 @@ pub(super) struct ClusterRecord {
     pub(super) hostname: Option<String>,
     pub(super) backup_to: Option<String>,
     maxmemory: Option<String>,
+    /// False in the records of earlier versions, whose clusters keep their `client-view`.
+    #[serde(default)]
+    pub(super) is_unified: bool,
+    /// The values of `hostname` before it was changed, which clients may still use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier_hostnames: Vec<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -53,7 +60,19 @@ impl ClusterRecord {
             hostname: cluster.hostname.clone(),
             backup_to: cluster.backup_to.clone(),
             maxmemory: cluster.maxmemory.clone(),
+            is_unified: true,
+            earlier_hostnames: Vec::new(),
         }
+    }
+
+    pub(super) fn set_hostname(&mut self, name: &str) {
+        let earlier = self.hostname.replace(name.to_owned());
+        self.earlier_hostnames
+            .extend(earlier.filter(|it| it != name));
+    }
+
+    pub(super) fn text(&self) -> Result<String> {
+        Ok(serde_json::to_string_pretty(self)? + "\n")
     }
 }
 
@@ -74,12 +93,18 @@ impl Setup {
             Self::exists_in(directory),
             "{shown} has no files of bailiwick init; name their directory with --out"
         );
-        let mut setup = Self::new(read_record(directory, CLUSTER_RECORD)?);
+        let setup = Self::read_any(directory)?;
         let found = &setup.cluster.name;
         ensure!(
             found == name,
             "{shown} has the files of {found}, not of {name}"
         );
+        Ok(setup)
+    }
+
+    /// Reads the records, whatever their cluster is.
+    pub(super) fn read_any(directory: &Path) -> Result<Self> {
+        let mut setup = Self::new(read_record(directory, CLUSTER_RECORD)?);
         for number in 1.. {
             let path = node_record_path(number);
             if number > setup.cluster.founders.max(1) && !directory.join(&path).exists() {
@@ -91,15 +116,17 @@ impl Setup {
     }
 
     pub(super) fn add_cluster_record(&self, files: &mut NewFiles) -> Result<()> {
-        files.public(
-            CLUSTER_RECORD,
-            &(serde_json::to_string_pretty(&self.cluster)? + "\n"),
-        );
+        files.public(CLUSTER_RECORD, &self.cluster.text()?);
         Ok(())
     }
 
-    /// Gives these nodes the next numbers, and returns them.
-    pub(super) fn add(&mut self, specs: &[NodeSpec]) -> Result<Vec<NodeRecord>> {
+    /// Gives these nodes the next numbers, and returns them. One may take the address of an earlier node
+    /// that `is_gone`.
+    pub(super) fn add(
+        &mut self,
+        specs: &[NodeSpec],
+        is_gone: impl Fn(&NodeRecord) -> Result<bool>,
+    ) -> Result<Vec<NodeRecord>> {
         let first = self.nodes.len();
         let usual_port = self.nodes.first().map(|it| it.port);
         for spec in specs {
@@ -112,17 +139,31 @@ impl Setup {
                 region: spec.region.clone().map_or_else(|| self.only_region(), Ok)?,
                 zone: spec.zone.clone(),
             };
-            if let Some(other) = self.nodes.iter().find(|it| it.shares_port_with(&node)) {
-                bail!(
+            for other in self.current_nodes().filter(|it| it.shares_port_with(&node)) {
+                let refusal = format!(
                     "{} would use a port of node {}; nodes on one host need different ports. To \
-                     replace that node's machine, copy its folder there",
+                     replace that node's machine, copy its folder there. Its address is free after \
+                     CLUSTER FORGET",
                     address(&node.host, node.port),
                     other.number
                 );
+                let may_follow = other.number <= first && other.port == node.port;
+                if !may_follow || !is_gone(other).with_context(|| refusal.clone())? {
+                    bail!(refusal);
+                }
             }
             self.nodes.push(node);
         }
         Ok(self.nodes[first..].to_vec())
+    }
+
+    /// The nodes whose addresses no later one has taken.
+    pub(super) fn current_nodes(&self) -> impl Iterator<Item = &NodeRecord> {
+        let is_replaced = |node: &NodeRecord| {
+            let mut later = self.nodes.iter().filter(|it| it.number > node.number);
+            later.any(|it| it.shares_port_with(node))
+        };
+        self.nodes.iter().filter(move |it| !is_replaced(it))
     }
 
     /// The region of a node for which none was given.
@@ -146,7 +187,12 @@ impl Setup {
     /// The names under which clients may reach a node.
     pub(super) fn names_of(&self, node: &NodeRecord) -> Vec<String> {
         let names = [&*node.host, "localhost", "127.0.0.1", "::1"].into_iter();
-        let mut names = Vec::from_iter(names.chain(self.cluster.hostname.as_deref()));
+        let shared = self
+            .cluster
+            .hostname
+            .iter()
+            .chain(&self.cluster.earlier_hostnames);
+        let mut names = Vec::from_iter(names.chain(shared.map(String::as_str)));
         names.sort_unstable();
         names.dedup();
         names.into_iter().map(str::to_owned).collect()
@@ -155,7 +201,7 @@ impl Setup {
     /// The value of a node's `maxmemory`. Nodes on one machine share its memory.
     pub(super) fn maxmemory_of(&self, node: &NodeRecord) -> String {
         let is_near = |it: &&NodeRecord| it.host == node.host || it.is_local() && node.is_local();
-        let percent = MEMORY_PERCENT / self.nodes.iter().filter(is_near).count();
+        let percent = MEMORY_PERCENT / self.current_nodes().filter(is_near).count();
         (self.cluster.maxmemory.clone()).unwrap_or_else(|| format!("{}%", percent.max(1)))
     }
 
@@ -214,10 +260,6 @@ pub(super) fn address(host: &str, port: u16) -> String {
         true => format!("[{host}]:{port}"),
         false => format!("{host}:{port}"),
     }
-}
-
-fn node_record_path(number: usize) -> String {
-    format!("records/node-{number}.json")
 }
 
 fn read_record<T: DeserializeOwned>(directory: &Path, name: &str) -> Result<T> {

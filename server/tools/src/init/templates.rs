@@ -19,6 +19,10 @@ pub(super) fn configuration(setup: &Setup, node: &NodeRecord, password: &str) ->
         ),
         false => joining(setup, node),
     };
+    let view = match setup.cluster.is_unified {
+        true => "unified",
+        false => "standalone",
+    };
     let backup = match &setup.cluster.backup_to {
         Some(target) => format!(
             "backup-to = {}\nbackup-key-file = \"{BACKUP_KEY}\"\n",
@@ -39,8 +43,8 @@ tls-key-file = "{NODE_KEY}"
 tls-auth-clients = "no"
 requirepass = {password}
 
-# Client libraries see a single Redis server.
-client-view = "standalone"
+# Clients see a single Redis server.
+client-view = "{view}"
 
 # The console, metrics and health checks, over HTTPS.
 http-port = {http_port}
@@ -56,7 +60,7 @@ restore-protection = true
 
 /// The settings of a node that is not in the cluster file.
 fn joining(setup: &Setup, node: &NodeRecord) -> String {
-    let others = setup.nodes.iter().filter(|it| it.number != node.number);
+    let others = setup.current_nodes().filter(|it| it.number != node.number);
     let seeds = Vec::from_iter(others.map(|it| address(&it.host, it.peer_port()))).join(",");
     let (host, place, peer_port) = (&node.host, place(node), node.peer_port());
     let listeners = match node.listening_host() {
@@ -141,7 +145,7 @@ pub(super) fn copies_by_region(nodes: &[NodeRecord]) -> Vec<(&str, usize)> {
     copies
 }
 
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     toml_edit::Value::from(text).to_string()
 }
 

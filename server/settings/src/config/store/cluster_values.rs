@@ -58,6 +58,14 @@ pub(super) struct ClusterLayer {
 }
 
 impl ClusterValues {
+    /// Whether a cluster can have this value of a parameter, which otherwise belongs to one node.
+    #[must_use]
+    pub fn can_have(name: &[u8], value: &[u8]) -> bool {
+        parameter(name).is_some_and(|(row, _)| {
+            why_not_for_cluster(row).is_none() && !is_share_of_machine(row, value)
+        })
+    }
+
     /// Returns the content of the cluster's table.
     #[must_use]
     pub fn encode(&self) -> Bytes {
@@ -100,7 +108,7 @@ impl ClusterValues {
         for at in (0..args.len()).step_by(2) {
             let (row, name) = parameter(args.arg(at)).ok_or_else(|| unknown(args.arg(at)))?;
             apply(row, args.arg(at + 1), &mut settings).map_err(|it| failed(name, &it))?;
-            if row.name == "maxmemory" && args.arg(at + 1).ends_with(b"%") {
+            if is_share_of_machine(row, args.arg(at + 1)) {
                 let reason = "a percentage depends on the machine; set it on each node";
                 return Err(failed(name, reason));
             }
@@ -302,6 +310,10 @@ fn restore(name: &str, own: &[u8], settings: &mut Settings) {
     let (row, _) = find(name).expect("only parameters are hidden");
     row.apply_bytes(settings, own)
         .expect("a parameter takes what it shows, as the tests check");
+}
+
+fn is_share_of_machine(row: &Parameter, value: &[u8]) -> bool {
+    row.name == "maxmemory" && value.ends_with(b"%")
 }
 
 fn why_not_for_cluster(row: &Parameter) -> Option<&'static str> {

@@ -3,12 +3,16 @@
 //! This module only has the rows; the `node` module runs these commands. GROUP and ROUTE do not
 //! exist in Redis.
 
-use crate::commands::flags::{ANYTIME, LEVEL_7, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, STALE};
+use crate::commands::flags::{
+    ANYTIME, LEVEL_7, LEVEL_9, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, STALE,
+};
 use crate::commands::{Category, Command, DEFAULT, Family, Flag, Group, NodeCommand};
 
 /// Flags of commands that change a group: for administrators, at any time, but not where others
 /// would have to wait for the end of the change.
 pub(crate) const CHANGES_GROUP: u64 = Flag::Admin as u64 | NOSCRIPT | NO_MULTI | ANYTIME;
+/// Flags of commands that ask all nodes. They take long, but hold up nobody.
+pub(super) const ASKS_NODES: u64 = CHANGES_GROUP | Flag::SkipSlowlog as u64 | LEVEL_9;
 /// Bailiwick version that introduced the commands that Redis does not have.
 pub(crate) const SINCE: &str = "0.1.0";
 /// The version that introduced the planner.
@@ -76,6 +80,17 @@ const CLUSTER_SUB: Family = Family {
 
 static CLUSTER_SUBCOMMANDS: &[Command] = &[
     Command {
+        name: "activity",
+        arity: -2,
+        flags: ASKS_NODES,
+        since: SINCE_OPERATING,
+        complexity: "O(N) where N is the number of nodes and of their clients",
+        summary: "Measures the rates and latencies of all nodes for a moment, and their busiest keys, commands and clients, as JSON.",
+        syntax: "[milliseconds]",
+        tips: &["nondeterministic_output"],
+        ..CLUSTER_SUB.node(NodeCommand::ClusterActivity)
+    },
+    Command {
         name: "addslots",
         arity: -3,
         syntax: "slot [slot ...]",
@@ -114,6 +129,15 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         ..CLUSTER_SUB.node(NodeCommand::ClusterCountkeysinslot)
     },
     Command {
+        name: "credentials",
+        flags: ASKS_NODES,
+        since: SINCE_OPERATING,
+        complexity: "O(N) where N is the number of nodes",
+        summary: "Has all nodes read their secret and their certificates again, and returns digests of those in force, as JSON.",
+        tips: &["nondeterministic_output"],
+        ..CLUSTER_SUB.node(NodeCommand::ClusterCredentials)
+    },
+    Command {
         name: "delslots",
         arity: -3,
         syntax: "slot [slot ...]",
@@ -134,6 +158,17 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         summary: "Has the planner move everything off a node, so that it can be forgotten.",
         syntax: "node-id [CANCEL]",
         ..CHANGES_NODES.node(NodeCommand::ClusterDrain)
+    },
+    Command {
+        name: "events",
+        arity: -2,
+        flags: ASKS_NODES,
+        since: SINCE_OPERATING,
+        complexity: "O(N) where N is the number of recorded events",
+        summary: "Lists the recorded events of all nodes, as JSON.",
+        syntax: "[SINCE unix-time-ms] [UNTIL unix-time-ms] [KIND kinds] [USER username] [NODE node-id] [MATCH text] [AFTER cursor] [COUNT count]",
+        tips: &["nondeterministic_output"],
+        ..CLUSTER_SUB.node(NodeCommand::ClusterEvents)
     },
     Command {
         name: "failover",
@@ -335,6 +370,17 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         ..CLUSTER_SUB.node(NodeCommand::ClusterStatus)
     },
     Command {
+        name: "stop",
+        arity: -3,
+        flags: ASKS_NODES,
+        since: SINCE_OPERATING,
+        complexity: "O(N) where N is the number of nodes and groups",
+        summary: "Hands over the leadership of a node and stops it, unless a group would lose its majority.",
+        syntax: "node-id [FORCE]",
+        tips: &["nondeterministic_output"],
+        ..CLUSTER_SUB.node(NodeCommand::ClusterStop)
+    },
+    Command {
         name: "transactions",
         flags: CHANGES_GROUP | Flag::SkipSlowlog as u64 | LEVEL_7,
         since: "0.2.0",
@@ -342,6 +388,15 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         summary: "Lists the transactions across groups that are under way or in doubt.",
         tips: &["nondeterministic_output"],
         ..CLUSTER_SUB.node(NodeCommand::ClusterTransactions)
+    },
+    Command {
+        name: "trends",
+        flags: ASKS_NODES,
+        since: SINCE_OPERATING,
+        complexity: "O(N) where N is the number of nodes",
+        summary: "Returns the rates, latencies, memory and clients of all nodes during the last hour, as JSON.",
+        tips: &["nondeterministic_output"],
+        ..CLUSTER_SUB.node(NodeCommand::ClusterTrends)
     },
     Command {
         name: "upgrade",
@@ -355,6 +410,9 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         ..CLUSTER_SUB.node(NodeCommand::ClusterUpgrade)
     },
 ];
+
+/// The version that brought the commands for operating a cluster as one server.
+pub(super) const SINCE_OPERATING: &str = "0.4.0";
 
 const ROUTE_SUB: Family = Family {
     group: Group::Cluster,
@@ -390,6 +448,15 @@ static ROUTE_SUBCOMMANDS: &[Command] = &[
         summary: "Chooses whether this connection's requests for other groups are passed on, or answered with where they belong.",
         syntax: "<PROXY | REDIRECT>",
         ..ROUTE_SUB.node(NodeCommand::RouteMode)
+    },
+    Command {
+        name: "scope",
+        arity: 3,
+        flags: ANYTIME | NOSCRIPT | LEVEL_9,
+        since: SINCE_OPERATING,
+        summary: "Chooses whether this connection's commands about clients, slow commands and settings cover one node or all.",
+        syntax: "<NODE | CLUSTER>",
+        ..ROUTE_SUB.node(NodeCommand::RouteScope)
     },
     Command {
         name: "token",

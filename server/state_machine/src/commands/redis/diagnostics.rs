@@ -3,6 +3,7 @@
 //! This module only has the rows; the `node` module runs these commands, except MEMORY USAGE, which
 //! reads a key.
 
+use super::cluster::{ASKS_NODES, SINCE_OPERATING};
 use super::memory_usage::memory_usage;
 use crate::commands::flags::{ADMIN, ANYTIME, NOSCRIPT, READONLY};
 use crate::commands::{
@@ -75,6 +76,17 @@ static MEMORY_SUBCOMMANDS: &[Command] = &[
         summary: "Shows the allocator's own figures.",
         tips: REPORT_OF_SHARDS,
         ..MEMORY_SUB.node(NodeCommand::MemoryMallocStats)
+    },
+    Command {
+        name: "patterns",
+        arity: -2,
+        flags: ASKS_NODES,
+        since: SINCE_OPERATING,
+        complexity: "O(N) where N is the size of the sample",
+        summary: "Estimates the memory of all keys by their patterns, from a sample, as JSON.",
+        syntax: "[SAMPLES count]",
+        tips: &["nondeterministic_output"],
+        ..MEMORY_SUB.node(NodeCommand::MemoryPatterns)
     },
     Command {
         name: "purge",

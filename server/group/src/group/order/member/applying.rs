@@ -8,6 +8,7 @@ use bailiwick_authority::configuration::Configuration;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::LogIndex;
 use bailiwick_replication::consensus::Mark;
+use bailiwick_runtime::notices::{self, Topic};
 use bailiwick_state_machine::state::{
     Environment, ExecuteError, LocalClients, Origin, Origins, PROXIED, ReplySink, TimedCommand,
 };
@@ -169,12 +170,20 @@ impl Member {
         }
         if let Some(next) = sealed {
             let members = next.members.iter().map(|member| member.node.to_string());
+            let (group, members) = (self.shared.name(), Vec::from_iter(members).join(" "));
             tracing::info!(
-                group = self.shared.name(),
+                group,
                 configuration = next.id.0,
-                members = members.collect::<Vec<_>>().join(" "),
+                members,
                 "the group has new members"
             );
+            if self.shared.standing.leads() {
+                notices::post(
+                    Topic::Move,
+                    format!("group {group} has the members {members}"),
+                    None,
+                );
+            }
             begin(&mut self.replica, &next, next.sealed_at);
         }
         Ok(())

@@ -13,6 +13,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::consensus::{LogWrite, Member as MemberId};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Feature, Level, LogIndex, NodeId};
+use bailiwick_runtime::notices::{self, Topic};
 use bailiwick_state_machine::commands::{CommandError, may_add_to_feed, may_claim};
 use bailiwick_state_machine::state::{
     MAX_DATABASES, ProposalHead, commands_of, examine_proposal, may_move_keys,
@@ -175,6 +176,12 @@ impl Member {
                 node = self.replica.member().node.0,
                 ballot,
                 "this node leads the group"
+            );
+            let (node, group) = (self.replica.member().node, self.shared.name());
+            notices::post(
+                Topic::Election,
+                format!("node {node} leads group {group}"),
+                None,
             );
             // The previous leader may have died before it could notify them.
             self.call_served(|_| true);

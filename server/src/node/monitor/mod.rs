@@ -3,9 +3,15 @@
 //! Lines wait in a client's push queue like messages. So the output buffer limit bounds what a slow
 //! monitor may leave unread; above it, the monitor is disconnected.
 //!
-//! Invariant: [`Condition::Monitored`] holds exactly if there is a monitor. It changes under the
+//! For a monitor of the whole cluster, its node *taps* all others: they keep their lines, and it fetches
+//! them (`gathering`). So a busy node cannot flood a link, but drops lines, and says so.
+//!
+//! Invariant: [`Condition::Monitored`] holds exactly if there is a monitor or a tap. It changes under the
 //! lock of the list; otherwise a monitor that is added while the last one leaves could be missed.
 
+mod gathering;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bailiwick_group::attention::{Attention, Condition};
@@ -15,26 +21,72 @@ use parking_lot::Mutex;
 
 use crate::clients::Client;
 use crate::pubsub::limit_of;
+pub(crate) use gathering::FetchLines;
+use gathering::{Gatherer, Tap};
 
 /// The clients that monitor.
 #[derive(Default)]
 pub struct Monitors {
-    clients: Mutex<Vec<Arc<Client>>>,
+    state: Mutex<MonitorsState>,
+}
+
+#[derive(Default)]
+struct MonitorsState {
+    monitors: Vec<Monitor>,
+    /// By the numbers of the nodes that fetch the lines.
+    taps: BTreeMap<u64, Tap>,
+    gatherer: Option<Gatherer>,
+}
+
+struct Monitor {
+    client: Arc<Client>,
+    covers_cluster: bool,
+}
+
+impl Monitor {
+    fn push(&self, line: Bytes, limits: &OutputBufferLimits) {
+        let client = &self.client;
+        if !client.push_queue.push(line, limit_of(client, limits)) {
+            tracing::warn!(
+                client = %client.address,
+                "a monitor is disconnected: it reads too slowly"
+            );
+            client.kill();
+        }
+    }
 }
 
 impl Monitors {
-    /// Adds a client, whose push queue receives the lines from now on.
+    /// Adds a client, whose push queue receives the lines of this node from now on.
     pub fn add(&self, client: Arc<Client>, attention: &Attention) {
-        let mut clients = self.clients.lock();
-        clients.push(client);
-        attention.set(Condition::Monitored, true);
+        self.change(attention, |state| {
+            state.monitors.push(Monitor {
+                client,
+                covers_cluster: false,
+            });
+        });
     }
 
     /// Removes a client.
     pub fn remove(&self, client: u64, attention: &Attention) {
-        let mut clients = self.clients.lock();
-        clients.retain(|monitor| monitor.id != client);
-        attention.set(Condition::Monitored, !clients.is_empty());
+        self.change(attention, |state| {
+            state.monitors.retain(|it| it.client.id != client);
+        });
+    }
+
+    /// Ends the taps whose lines are no longer fetched.
+    pub fn end_idle_taps(&self, attention: &Attention) {
+        if attention.has(Condition::Monitored) {
+            self.change(attention, |state| state.taps.retain(|_, it| !it.is_idle()));
+        }
+    }
+
+    fn change<T>(&self, attention: &Attention, edit: impl FnOnce(&mut MonitorsState) -> T) -> T {
+        let mut state = self.state.lock();
+        let outcome = edit(&mut state);
+        let is_monitored = !state.monitors.is_empty() || !state.taps.is_empty();
+        attention.set(Condition::Monitored, is_monitored);
+        outcome
     }
 
     /// Sends a request, which came from an address, to all monitors. A monitor that exceeds its
@@ -47,24 +99,17 @@ impl Monitors {
         limits: &OutputBufferLimits,
     ) {
         let line: Bytes = format_line(now_us, database, address, args).into();
-        for client in self.clients.lock().iter() {
-            if !client
-                .push_queue
-                .push(line.clone(), limit_of(client, limits))
-            {
-                tracing::warn!(
-                    client = %client.address,
-                    "a monitor is disconnected: it reads too slowly"
-                );
-                client.kill();
-            }
+        let mut state = self.state.lock();
+        state.taps.values_mut().for_each(|tap| tap.keep(&line));
+        for monitor in &state.monitors {
+            monitor.push(line.clone(), limits);
         }
     }
 
     /// Returns the number of monitors.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.clients.lock().len()
+        self.state.lock().monitors.len()
     }
 
     /// Whether there are no monitors.

@@ -1,0 +1,64 @@
+//! What the tools read from the folder of `bailiwick init` in order to reach its cluster.
+
+use std::path::Path;
+
+use bailiwick_directory::text_file;
+
+use super::login::with_port;
+use super::{NodeLogin, TlsArgs};
+use crate::tls::INIT_CA_FILE;
+
+/// The file with the password of the default user.
+pub const PASSWORD_FILE: &str = "password";
+
+/// The path of the record of a node within the folder. Their numbers count from 1.
+#[must_use]
+pub fn node_record_path(number: usize) -> String {
+    format!("records/node-{number}.json")
+}
+
+/// Returns the login of the default user, at the addresses of all nodes.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn login(folder: &Path) -> Result<NodeLogin, String> {
+    let read = |path: &Path| {
+        let text = text_file::read(path).and_then(|it| it.map_err(std::io::Error::other));
+        text.map_err(|error| format!("cannot read {}: {error}", path.display()))
+    };
+    let mut addresses = Vec::new();
+    let paths = (1..).map(|number| folder.join(node_record_path(number)));
+    for path in paths.take_while(|it| it.exists()) {
+        let address = address_in(&read(&path)?);
+        let address = address.ok_or_else(|| format!("{} is damaged", path.display()))?;
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    if addresses.is_empty() {
+        return Err(format!(
+            "{} has no files of bailiwick init",
+            folder.display()
+        ));
+    }
+    // Somebody who has a user of their own may have got the folder without its secrets.
+    let password = Some(folder.join(PASSWORD_FILE)).filter(|it| it.exists());
+    let password = password.map(|path| read(&path)).transpose()?;
+    Ok(NodeLogin {
+        address: addresses.join(","),
+        user: None,
+        password: password.map(|it| it.trim().into()),
+        tls: Some(TlsArgs {
+            ca_cert_file: Some(folder.join(INIT_CA_FILE)),
+            ..TlsArgs::default()
+        }),
+    })
+}
+
+fn address_in(record: &str) -> Option<String> {
+    let record: serde_json::Value = serde_json::from_str(record).ok()?;
+    Some(with_port(
+        record["host"].as_str()?,
+        record["port"].as_u64()?,
+    ))
+}
