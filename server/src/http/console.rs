@@ -10,19 +10,28 @@ macro_rules! files {
 
 const PAGE: &str = include_str!("console/index.html");
 const FILES: &[(&str, &str)] = &files![
+    "activity.js",
     "api.js",
+    "chart.js",
+    "clients.js",
     "cluster.js",
     "commandline.js",
+    "completion.js",
+    "consumers.js",
+    "database.js",
     "dialog.js",
     "dom.js",
     "edit.js",
+    "events.js",
     "format.js",
     "groups.js",
     "icon.svg",
     "keys.js",
     "main.js",
+    "memory.js",
     "model.js",
     "nodes.js",
+    "page.js",
     "plan.js",
     "prefixes.js",
     "spread.js",
@@ -30,6 +39,8 @@ const FILES: &[(&str, &str)] = &files![
     "rules.js",
     "slowlog.js",
     "style.css",
+    "tree.js",
+    "trends.js",
     "value.js",
     "words.js"
 ];

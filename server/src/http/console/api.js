@@ -6,6 +6,8 @@ import { parseReplies, toValue } from "./resp.js";
 const CLUSTER_TIMEOUT_MS = 3000;
 /** Maximum size of the replies to one request, so that a careless command does not freeze the page. */
 const REPLY_MIB_MAX = 16;
+/** The name of the console's connections, by which its pages tell its requests from those of applications. */
+export const CLIENT_NAME = "bailiwick-console";
 
 // The password is kept for this tab only, and never in a cookie that other pages could use.
 export const isSignedIn = () => sessionStorage.getItem("credentials") !== null;
@@ -13,6 +15,7 @@ export const isSignedIn = () => sessionStorage.getItem("credentials") !== null;
 export const signOut = () => sessionStorage.clear();
 
 export async function signIn(user, password) {
+  sessionStorage.removeItem("unnamed");
   sessionStorage.setItem("credentials", btoa(toBytes(`${user}:${password}`)));
   try {
     await call("PING");
@@ -27,8 +30,17 @@ export const fetchCluster = async () => (await request("v1/cluster", { signal: A
 
 /** Runs a command, and returns its value or throws its error. */
 export async function call(...words) {
-  const [reply] = await readReplies(await post("./", words));
+  const [reply] = await pipeline([words]);
   return toValue(reply);
+}
+
+/** Runs commands on one connection, and returns their replies, each with its type. */
+export async function pipeline(commands) {
+  // A user who may not set the name asks only once, since each attempt is recorded as a denial.
+  const setup = sessionStorage.getItem("unnamed") ? [] : [["CLIENT", "SETNAME", CLIENT_NAME]];
+  const replies = await readReplies(await post("pipeline", [...setup, ...commands]));
+  if (replies.splice(0, setup.length)[0]?.value.startsWith("NOPERM")) sessionStorage.setItem("unnamed", "yes");
+  return replies;
 }
 
 /** Posts a command, or a list of them. JSON can only carry text, so arguments are in base64. */

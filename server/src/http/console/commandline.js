@@ -1,6 +1,7 @@
 // The command line. Each request over HTTP starts afresh, so the state of a connection is kept here.
 
 import { chunks, post, readReplies } from "./api.js";
+import { completeIn } from "./completion.js";
 import { byId, h, render } from "./dom.js";
 import { count, printable } from "./format.js";
 import { replyLines } from "./resp.js";
@@ -19,6 +20,7 @@ const REPORT = /^(INFO|LOLWUT|CLIENT (INFO|LIST)|CLUSTER (INFO|NODES|STATUS)|GRO
 
 const [form, output, stop] = ["command-form", "command-output", "command-stop"].map(byId);
 const input = form.elements.line;
+const showHint = completeIn(input);
 const history = JSON.parse(sessionStorage.getItem("history") ?? "[]");
 /** The place in the history, and the line that was being typed before it was entered. */
 let [place, draft] = [history.length, ""];
@@ -33,6 +35,7 @@ form.onsubmit = async (event) => {
   const line = input.value;
   if (running || !line.trim()) return;
   input.value = "";
+  showHint();
   const print = begin(line);
   running = new AbortController();
   stop.hidden = false;
@@ -57,6 +60,7 @@ input.onkeydown = (event) => {
   if (place === history.length) draft = input.value;
   place += step;
   input.value = history[place] ?? draft;
+  showHint();
 };
 
 const prompt = () => `${session.database === "0" ? "" : `[${session.database}]`}${session.queued ? "(TX)" : ""}>`;

@@ -1,6 +1,6 @@
 // Building and updating elements. Text is never parsed as HTML, since keys come from anybody.
 
-const SVG_TAGS = new Set(["svg", "g", "circle", "line", "polyline", "polygon", "rect", "text"]);
+const SVG_TAGS = new Set(["svg", "g", "circle", "line", "polyline", "polygon", "rect", "text", "title"]);
 
 export const byId = (id) => document.getElementById(id);
 

@@ -1,6 +1,6 @@
 // Dialogs that change keys. Bytes that a text field would alter are edited as escapes.
 
-import { call } from "./api.js";
+import { change as call } from "./database.js";
 import { ask, toast } from "./dialog.js";
 import { h, render } from "./dom.js";
 import { escaped, printable, toBytes, toText, unescaped } from "./format.js";

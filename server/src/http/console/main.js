@@ -1,26 +1,42 @@
 // Polling, navigation and signing in.
 
+import { showActivity } from "./activity.js";
 import { fetchCluster, isSignedIn, signIn, signOut } from "./api.js";
+import { showClients } from "./clients.js";
 import { showCluster } from "./cluster.js";
 import { focusCommandLine } from "./commandline.js";
 import { ask } from "./dialog.js";
 import { byId, h, render } from "./dom.js";
+import { showEvents } from "./events.js";
 import { showGroups } from "./groups.js";
-import { browse } from "./keys.js";
+import { browse, browsePattern } from "./keys.js";
+import { showMemory } from "./memory.js";
 import { update } from "./model.js";
 import { showNodes } from "./nodes.js";
 import { showPlan } from "./plan.js";
 import { showPrefixes } from "./prefixes.js";
 import { showRules } from "./rules.js";
 import { showSlowlog } from "./slowlog.js";
+import { showTrends } from "./trends.js";
 
 /** Nodes notice a lost link within a second, so a lost region shows within two. */
 const POLL_MS = 500;
 const ALERTS_MAX = 3;
 const HEALTH = { healthy: ["good", "Healthy"], degraded: ["warn", "Degraded"], outage: ["bad", "Outage"] };
+/** The advice on a group without a majority. */
+const REMEDY = /^Group .+ needs \d+ of its members/;
 const LEVELS = { outage: "bad", warning: "warn", notice: "notice" };
 /** What happens when a page is opened, with the rest of its address. */
-const PAGES = { cluster() {}, keys: (prefix = "") => browse(atob(prefix)), commands: focusCommandLine, slowlog: showSlowlog };
+const PAGES = {
+  cluster() {},
+  activity: () => [showTrends(), showActivity()],
+  keys: (rest = "") => (rest.startsWith("*") ? browsePattern(atob(rest.slice(1))) : browse(atob(rest))),
+  memory: showMemory,
+  clients: showClients,
+  slowlog: showSlowlog,
+  events: showEvents,
+  commands: focusCommandLine,
+};
 
 async function poll() {
   try {
@@ -44,6 +60,8 @@ async function poll() {
 function show(model) {
   const problems = model.problems.map(({ severity, text }) => ({ level: LEVELS[severity], text }));
   const advice = (model.advice ?? []).map((text) => ({ level: LEVELS.notice, text }));
+  // It must not be folded away behind the many problems that come with it.
+  if (REMEDY.test(advice[0]?.text)) problems.splice(ALERTS_MAX - 1, 0, advice.shift());
   showHealth(...HEALTH[model.health], [...problems, ...advice]);
   render(byId("identity"), model.cluster === null ? "Single node" : `${model.cluster}, seen from node ${model.node}`);
   byId("cluster-page").classList.add("live", "loaded");
@@ -89,7 +107,7 @@ function showAccount() {
   };
 }
 
-/** Shows the page that the address names. After #keys/ follows a prefix in base64. */
+/** Shows the page that the address names. After #keys/ follows a prefix in base64, or a star and a pattern. */
 function navigate() {
   const [, name, rest] = location.hash.match(/^#(\w+)(?:\/(.*))?$/) ?? [];
   const page = Object.hasOwn(PAGES, name) ? name : "cluster";

@@ -1,4 +1,4 @@
-// The table of nodes: their versions, memory and disk against their limits, and draining.
+// The table of nodes: their versions, memory and disk against their limits, their moves, and whether they may stop.
 
 import { call } from "./api.js";
 import { ask, toast } from "./dialog.js";
@@ -7,9 +7,11 @@ import { count, duration, size } from "./format.js";
 
 /** Share of maxmemory from which its bar warns. */
 const NEARLY_FULL = 0.9;
+/** Maximum number of moves of a node, and of groups that need it, that are named. */
+const NAMED_MAX = 3;
 
 export function showNodes(model) {
-  render(byId("nodes"), table(["Node", "Region", "Version", "Groups", "Memory", "Disk", "Actions"], model.nodes.map((node) => row(node, model))));
+  render(byId("nodes"), table(["Node", "Region", "Version", "Groups", "Memory", "Disk", "May stop", "Actions"], model.nodes.map((node) => row(node, model))));
   for (const line of ["backup", "tier"]) Object.assign(byId(line), { hidden: !model[line], textContent: model[line] ?? "" });
   byId("finish-upgrade").hidden = !model.upgrade;
   byId("finish-upgrade").onclick = () => finishUpgrade(model.upgrade);
@@ -38,10 +40,25 @@ function row(node, model) {
     h("td", {}, h(`span.tag.${color}`, {}, region), zone && h("small", {}, `zone ${zone}`)),
     h("td", {}, version ?? "–", level && h("small", {}, `level ${level}`)),
     h("td", {}, count(own.length), h("small", {}, `leads ${count(led.length)}`),
-      drain && h("small.state.notice", {}, drain.remaining > 0 ? `draining, ${count(drain.remaining)} left` : "drained")),
+      drain && h("small.state.notice", {}, drain.remaining > 0 ? `draining, ${count(drain.remaining)} left` : "drained"),
+      moves(report?.progress ?? [])),
     h("td", {}, report?.memory ? memory(report.memory) : "–"),
     h("td", {}, report?.disk ? disk(report.disk) : "–"),
+    h("td", {}, mayStop(node)),
     h("td.actions", {}, model.cluster !== null && actions(node, drain, own.length === 0 && id !== model.node)));
+}
+
+function moves(all) {
+  const move = ({ work, percent, seconds_left: left }) => h("div.move", {},
+    h("small", {}, work), bar(work, percent, 100, ""), h("small", {}, `${percent} %`, left != null && `, about ${duration(Math.max(1, left))} left`));
+  return [all.slice(0, NAMED_MAX).map(move), all.length > NAMED_MAX && h("small", {}, `and ${count(all.length - NAMED_MAX)} more`)];
+}
+
+function mayStop({ may_stop: may, needed_by: needs = [] }) {
+  if (may === undefined) return "–";
+  if (may) return h("span.state.good", {}, "yes");
+  const more = needs.length > NAMED_MAX ? ` and ${count(needs.length - NAMED_MAX)} more` : "";
+  return [h("span.state.warn", {}, "no"), h("small.needs", { title: needs.join(", ") }, `needed by ${needs.slice(0, NAMED_MAX).join(", ")}${more}`)];
 }
 
 /** A node cannot forget itself, nor one that is still in a group. */

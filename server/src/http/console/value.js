@@ -1,6 +1,7 @@
 // The value of a key. Only the beginning of a large one is fetched.
 
-import { call } from "./api.js";
+import { consumerGroups } from "./consumers.js";
+import { read as call } from "./database.js";
 import { toast } from "./dialog.js";
 import { h } from "./dom.js";
 import { addElement, canChange, deleteKey, editDocument, editElement, editExpiry, editPath, editString, removeElement } from "./edit.js";
@@ -43,6 +44,7 @@ export async function describe(key, show, most = PAGE) {
     actions: [action, button("Expiry", () => editExpiry(subject, reload)), button("Reload", reload), button("Delete key", () => deleteKey(subject, reload))],
     content: [
       h("dl", {}, Object.entries(facts).map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
+      type === "stream" && (await consumerGroups(key)),
       view,
       shown < length && h("p.note", {}, `${count(shown)} of ${plural(length, unit)} are shown.`, type !== "string" && button("Show more", () => show(2 * most))),
     ],
