@@ -51,7 +51,7 @@ async function load() {
     table(["Node", "Commands / s", "Errors / s", "Median", "99th percentile", "CPU", "Clients", "Memory"], nodes.map(nodeRow)),
     h("div.rankings", {},
       ranking(["Busiest keys", "Requests / s"], keys.filter(({ name }) => !isProbe(name)).map(rateCells)),
-      ranking(["Busiest prefixes", "Requests / s"], prefixes.filter(({ name }) => !isProbe(name)).map(rateCells)),
+      ranking(["Busiest prefixes", "Requests / s"], prefixes.map(rateCells)),
       ranking(["Commands by total time", "Calls / s", "Mean", "99th percentile"], commands.map((it) =>
         [h("td.name", {}, h("code", {}, spelled(it.command))), numbers(count(it.per_s), latency(it.mean_us), latency(it.p99_us))])),
       ranking(["Busiest clients", "Node", "Commands / s"], clients.filter(({ name }) => !isConsole(name)).map((it) =>

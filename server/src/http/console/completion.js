@@ -5,6 +5,8 @@ import { h, render } from "./dom.js";
 import { element, fields, spelled } from "./page.js";
 
 const SUGGESTIONS_MAX = 12;
+/** Maximum length of an argument that is written twice to show that it can be repeated. */
+const REPEATED_MAX = 30;
 
 /**
  * @typedef {object} Argument
@@ -58,7 +60,8 @@ function syntax(flat) {
   let value = type === "pure-token" ? "" : (parts?.map(syntax).join(type === "oneof" ? " | " : " ") ?? text);
   if (type === "oneof" && (token || !isOptional)) value = `<${value}>`;
   const once = [token, value].filter(Boolean).join(" ");
-  const all = flags.includes("multiple") ? `${once} [${flags.includes("multiple_token") || !value ? once : value} ...]` : once;
+  const again = flags.includes("multiple_token") || !value ? once : value;
+  const all = flags.includes("multiple") ? `${once} [${again.length > REPEATED_MAX ? "" : `${again} `}...]` : once;
   return isOptional ? `[${all}]` : all;
 }
 

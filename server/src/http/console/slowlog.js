@@ -38,7 +38,8 @@ async function load() {
   return [
     notice,
     value.filter(isMissing).map(([, , , words]) => missingNotice(toText(words[1]))),
-    wanted.length > 0 ? table(["Command", "Duration", "Time", "Client"], wanted.slice(0, ROWS_MAX).map(row)) : h("p.empty", {}, "No command has been slow."),
+    wanted.length > 0 ? table(["Command", "Duration", "Time", "Client"], wanted.slice(0, ROWS_MAX).map(row))
+      : h("p.empty", {}, `No command has been slow${entries.length > 0 ? ", apart from hidden ones" : ""}.`),
     notes.length > 0 && h("p.note", {}, notes.join(" ")),
   ];
 }

@@ -6,8 +6,8 @@ import { count, size } from "./format.js";
 import { COLORS } from "./model.js";
 import { latency, loader, missingNotice, report } from "./page.js";
 
-/** The interval at which nodes add a point. */
-const POLL_MS = 10_000;
+/** Half the interval at which nodes add a point. */
+const POLL_MS = 5000;
 /** The charts cover the shortest of these periods that has all points. */
 const PERIODS_MS = [2, 10, 30, 60].map((minutes) => minutes * 60_000);
 
@@ -25,6 +25,9 @@ const SCALES = {
   clients: { title: "Clients", format: count, round: roundDecimal },
 };
 
+/** Returns the classes of a line. When the colors run out, they are used again with dashes. */
+const colorOf = (/** @type {number} */ at) => `color${at % COLORS}${Math.floor(at / COLORS) % 2 === 1 ? ".dashed" : ""}`;
+
 export const showTrends = loader("trends", load, { intervalMs: POLL_MS });
 
 async function load() {
@@ -36,7 +39,7 @@ async function load() {
   const [first, to] = [times.reduce((a, b) => Math.min(a, b)), times.reduce((a, b) => Math.max(a, b))];
   const from = to - (PERIODS_MS.find((ms) => to - first <= ms) ?? Math.max(...PERIODS_MS));
   const lines = Object.entries(nodes).map(([id, points]) =>
-    ({ name: `Node ${id}`, color: `color${(Number(id) - 1) % COLORS}`, points: points.filter((point) => point.time_ms >= from) }));
+    ({ name: `Node ${id}`, color: colorOf(Number(id) - 1), points: points.filter((point) => point.time_ms >= from) }));
   const charts = Object.entries(SCALES).map(([field, scale]) =>
     chart(scale, lines.map((line) => ({ ...line, points: line.points.map((point) => [point.time_ms, point[field]]) })), [from, to]));
   return [missingNotice(missing), h("div.legend", {}, lines.map(({ name, color }) => h(`span.state.${color}`, {}, name))), h("div.charts", {}, charts)];
