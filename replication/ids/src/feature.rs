@@ -261,6 +261,8 @@ impl Feature {
 
     /// The commands of this level.
     pub const LEVEL_9_COMMANDS: Self = Self(Level::V9);
+    /// A proposal names the users whose requests it has.
+    pub const LOGGED_USERS: Self = Self(Level::V9);
     /// Proxied requests and scripts are refused or postponed before their replies get too long.
     pub const REPLY_BUDGETS: Self = Self(Level::V9);
     /// An entry names the writes that have met damage on disk.

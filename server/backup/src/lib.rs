@@ -7,7 +7,8 @@
 //!
 //! From the bottom: `store` has objects, `object` protects each, `repository` joins the two, and
 //! `layout` names them. `writer` and `upload` add to a backup, and `retention` removes from it.
-//! `generation` and `catalog` read it, for `restore` and `verify`. A `fork` records that a copy of a
+//! `generation` and `catalog` read it, for `restore`, `verify` and the `history` of a key.
+//! A `fork` records that a copy of a
 //! node has taken over the backup. `clocks` relates moments to wall time. An `inventory` has the objects
 //! that an upload relies on, and an `audit` looks for those of earlier moments. A `tenure` shows which
 //! cluster has uploaded a moment.
@@ -22,6 +23,7 @@ pub mod clocks;
 mod error;
 pub mod fork;
 mod generation;
+pub mod history;
 mod inventory;
 pub mod layout;
 pub mod moment;

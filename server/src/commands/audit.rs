@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, ReplyRef};
+use bailiwick_services::backup::undo_moment;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, NodeCommand, is_option};
 
 use super::{Flow, NodeContext, NodeOutcome, Pending};
@@ -14,7 +15,8 @@ use crate::node::redact;
 const SHOWN_ARGS: usize = 32;
 const SHOWN_BYTES: usize = 128;
 
-/// Whether a request is recorded: all for administrators, except those known only to look.
+/// Whether a request is recorded: all for administrators, except those that only look, or record
+/// themselves.
 pub(super) fn is_recorded(which: NodeCommand, context: &NodeContext<'_>) -> bool {
     use NodeCommand as C;
     let has = |option| context.args.len() > 2 && is_option(context.args, 2, option);
@@ -33,6 +35,7 @@ pub(super) fn is_recorded(which: NodeCommand, context: &NodeContext<'_>) -> bool
             | C::ClusterActivity
             | C::ClusterCountfailurereports
             | C::ClusterEvents
+            | C::ClusterNote
             | C::ClusterReplicas
             | C::ClusterTransactions
             | C::ClusterTrends
@@ -81,9 +84,16 @@ pub(super) fn record(
             | NodeCommand::ConfigSet
             | NodeCommand::ConfigCluster
             | NodeCommand::Debug
+            | NodeCommand::Replicaof
     );
     let audited = AuditedCommand {
-        event: Event::of_client(EventKind::Command, &context.session.client, text),
+        event: Event {
+            restore_at: match which {
+                NodeCommand::PrefixDrop => undo_moment(&context.node.core).to_string(),
+                _ => String::new(),
+            },
+            ..Event::of_client(EventKind::Command, &context.session.client, text)
+        },
         text_if_refused: takes_secrets.then(|| spelled(&command.full_name())),
         record: context.node.events.clone(),
     };

@@ -276,6 +276,7 @@ fn dispatch(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::ClusterTransactions => cluster::transactions::transactions(context),
         C::ClusterStatus => cluster::status::status(context),
         C::ClusterActivity => cluster::activity::activity(context),
+        C::ClusterNote => cluster::events::note(context),
         C::ClusterTrends => cluster::activity::trends(context),
         C::ClusterCredentials => cluster::credentials::credentials(context),
         C::ClusterEvents => cluster::events::events(context),

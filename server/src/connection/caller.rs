@@ -7,11 +7,12 @@ use std::time::Instant;
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_group::proposal::ProposalRequest;
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{Feature, GroupId};
 use bailiwick_services::acl::{AclLogContext, AclLogEntry};
 use bailiwick_settings::clock;
 use bailiwick_settings::config::CertificateUser;
 use bailiwick_state_machine::acl::{Denied, Reason, refusal};
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, find};
 
 use super::measure::audit::AuditedWrites;
@@ -80,6 +81,23 @@ impl Caller {
         let session = &self.session;
         (request.author, request.client) = (session.client.author(), session.client.id);
         (request.protocol, request.is_atomic) = (session.protocol, session.is_atomic);
+        self.name_user(&mut request.users);
+    }
+
+    /// Gives the name of the user for the log, if all nodes can read it there.
+    #[inline]
+    fn name_user(&self, users: &mut UserNames) {
+        users.set(match self.node.core.has(Feature::LOGGED_USERS) {
+            true => &self.session.login.user.name,
+            false => "",
+        });
+    }
+
+    /// The same for requests that are made on the client's behalf.
+    pub(super) fn user_names(&self) -> UserNames {
+        let mut users = UserNames::default();
+        self.name_user(&mut users);
+        users
     }
 
     /// Answers a request that cannot run with the reason. A refused EXEC still ends its

@@ -8,6 +8,7 @@
 use bailiwick_authority::authority::{Authority, NotServed};
 use bailiwick_frame::{Args, Protocol, RequestBuf};
 
+use crate::author::UserNames;
 use crate::commands::{Command, CommandError, Keys, lookup_logged, misplaced_key};
 use crate::state::{ItemReader, LoggedItem, LoggedStep, ProposalWriter, ProxiedStep, Watched};
 
@@ -83,6 +84,7 @@ pub fn withhold(proposal: &[u8], judge: &Judge<'_>) -> Option<Vec<u8>> {
                 writer.proxied_transaction(*protocol, &transaction.watched, steps);
             }
             (None, LoggedItem::Author(number)) => writer.author(*number),
+            (None, LoggedItem::Users(names)) => writer.users(&UserNames::of_bytes(names)),
             (None, LoggedItem::Pipeline(head)) => _ = writer.pipeline(*head),
             // A proxied proposal has no other items.
             (None, _) => {}

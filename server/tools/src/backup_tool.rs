@@ -1,4 +1,4 @@
-//! `bailiwick backup list`, `verify` and `now`.
+//! `bailiwick backup list`, `verify` and `now`; `key_history` has the rest.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -14,16 +14,17 @@ use bailiwick_services::node_client::NodeClient;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_settings::config::{BackupArgs, BackupPlace, NodeLogin};
 
-use super::Completion;
 use super::capture::{capture, plan_of};
 use super::progress::size;
-use super::reading::{Reading, age, no_common_moment, open_targets};
+use super::reading::{Reading, age, no_common_moment, open_targets, take_targets};
+use super::{Completion, key_history};
 
 pub(super) fn run(args: &BackupArgs) -> Result<Completion> {
     match args {
         BackupArgs::List(place) => list(place),
         BackupArgs::Verify(place) => check(place),
         BackupArgs::Now(place, login) => take(place.clone(), login),
+        BackupArgs::History(args) => key_history::run(args),
     }
 }
 
@@ -123,13 +124,7 @@ fn take(mut place: BackupPlace, login: &NodeLogin) -> Result<Completion> {
         .clone()
         .map_or(Ok(()), |it| Err(anyhow!(it)))?;
     if place.targets.is_empty() {
-        place.targets = Target::parse_list(&plan.targets).map_err(anyhow::Error::msg)?;
-        if place.key_file.is_empty() {
-            place.key_file.clone_from(&plan.key_file);
-        }
-    }
-    if place.targets.is_empty() {
-        bail!("the node has no backup-to; name a directory or s3://bucket/path");
+        take_targets(&mut place, &plan)?;
     }
     let (repositories, mut reading) = (open_targets(&place)?, Reading::start());
     for reason in place.targets.iter().filter_map(Target::ambiguity) {

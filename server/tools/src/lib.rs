@@ -25,6 +25,7 @@ mod from_data;
 mod import;
 mod init;
 mod instant;
+mod key_history;
 mod progress;
 mod reading;
 mod restore;

@@ -8,14 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use bailiwick_backup::catalog::{Catalog, Spans};
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::{Moment, rough_span};
 use bailiwick_backup::restore::{History, Image, Selection, Watcher, restore};
+use bailiwick_backup::target::Target;
 use bailiwick_backup::{Error as BackupError, Repository};
 use bailiwick_control::open::OpenSettings;
 use bailiwick_group::group::{NodeTier, ROOT_GROUP};
+use bailiwick_services::backup::capture::CapturePlan;
 use bailiwick_services::backup::read_key;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_settings::config::BackupPlace;
@@ -68,6 +70,19 @@ pub(super) fn age(wall: Moment, now: Moment) -> String {
             rough_span(wall.since(now))
         ),
     }
+}
+
+/// Takes the targets of a node, and its key unless there is one.
+pub(super) fn take_targets(place: &mut BackupPlace, plan: &CapturePlan) -> anyhow::Result<()> {
+    place.targets = Target::parse_list(&plan.targets).map_err(anyhow::Error::msg)?;
+    if place.key_file.is_empty() {
+        place.key_file.clone_from(&plan.key_file);
+    }
+    ensure!(
+        !place.targets.is_empty(),
+        "the node has no backup-to; name a directory or s3://bucket/path"
+    );
+    Ok(())
 }
 
 pub(super) fn open_targets(place: &BackupPlace) -> Result<Vec<Repository>, BackupError> {

@@ -10,6 +10,7 @@ mod clocks;
 mod cluster;
 mod copies;
 mod format;
+mod history;
 mod idle;
 mod lost_root;
 mod members;

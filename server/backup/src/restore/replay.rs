@@ -37,10 +37,10 @@ pub(crate) trait Replay: Sized {
 }
 
 pub(crate) struct GroupReplay {
-    state: State,
+    pub(crate) state: State,
     trail: CommitTrail,
-    executor: Executor,
-    counters: Counters,
+    pub(crate) executor: Executor,
+    pub(crate) counters: Counters,
 }
 
 impl Replay for GroupReplay {
@@ -103,6 +103,7 @@ impl Replay for GroupReplay {
             state.keyspace.take_garbage(),
             state.waiters.take_woken(),
             self.counters.published.take(),
+            self.counters.key_changes.take(),
         ));
         self.trail.note(state, at, entry);
         Ok(state.keyspace.len())

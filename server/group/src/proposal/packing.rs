@@ -2,6 +2,7 @@
 
 use bailiwick_frame::Protocol;
 use bailiwick_replication::Level;
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::state::{Origin, ProposalWriter, ProxiedStep};
 use bytes::Bytes;
 
@@ -21,8 +22,12 @@ pub fn pack_writes(
         .sum();
     let mut out = Vec::with_capacity(bytes + 256);
     let mut writer = ProposalWriter::new(&mut out, origin, sequence, floor);
-    let mut author = 0;
+    let (mut author, mut users) = (0, &UserNames::default());
     for proposal in proposals {
+        if proposal.request.users != *users {
+            users = &proposal.request.users;
+            writer.users(users);
+        }
         let mut head = proposal.request.pipeline_head();
         if proposal.request.asks_for_reads(&level) {
             head.get_or_insert_default().tracked = proposal.request.items.len() as u32;

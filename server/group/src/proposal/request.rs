@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bailiwick_frame::{Args, Protocol, RequestBuf, Requests};
 use bailiwick_replication::{Feature, GroupId, Level};
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
 use bailiwick_state_machine::state::{FreshExpiry, PipelineHead};
 
@@ -45,6 +46,8 @@ pub struct ProposalRequest {
     /// ([`Author::number`](bailiwick_state_machine::author::Author::number)); 0
     /// otherwise.
     pub author: u64,
+    /// On whose behalf it is made; empty until all nodes can read that in a log.
+    pub users: UserNames,
     /// The client that caches what its scripts read; 0 if it does not, or if there is none.
     pub reader: u64,
     /// The client, if it gets pushes about keys, which have to keep their order with its replies; 0
@@ -114,6 +117,7 @@ impl Default for ProposalRequest {
             client: 0,
             recipient: None,
             author: 0,
+            users: UserNames::default(),
             reader: 0,
             listener: 0,
             runs_script: false,

@@ -1,22 +1,29 @@
 //! The command lines of `bailiwick backup` and `restore`; `bailiwick_tools` carries them out.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use bailiwick_backup::moment::{Moment, RecoveryPoint};
 use bailiwick_backup::target::Target;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::Startup;
 use super::backup::may_mean_months;
 use super::error::ConfigError;
+use super::init_folder;
 use super::login::{self, NodeLogin, address_flag, with_login};
-use super::subcommand::{directory, flag, subcommand, switch, text};
+use super::subcommand::{directory, flag, subcommand, switch, text, wall_time};
 use crate::clock;
 
 const ABOUT_BACKUP: &str = "\
 list shows the time range that a backup can restore. verify reads and replays all of it, compares
 digests, and names what is damaged. now takes a single backup of a running node or cluster; without
 a TARGET, it uses the node's backup-to.
+
+history replays a backup, and lists each change of a key with its time, command and user. It also asks
+the node for a missing TARGET.
 
 A node makes a continuous backup with --backup-to TARGET.";
 
@@ -25,7 +32,9 @@ Restores data to a point in time, from a backup or from the files of stopped nod
 directory of a new node, into an RDB file, or into a running node or cluster.
 
 With --to, all keys, or those that begin with --prefix, are replaced atomically while clients are
-served. In a terminal, it asks for confirmation. After an interruption, retry with the same --at.";
+served. In a terminal, it asks for confirmation. After an interruption, retry with the same --at.
+
+With --single-key or --missing, each key is restored by itself, and all others stay as they are.";
 
 const AT_VALUES: &str = "\
 a time with its zone, as in \"2026-12-26 09:14:03Z\" or \"2026-12-26 10:14+01:00\", the output of \
@@ -52,6 +61,21 @@ pub enum BackupArgs {
     List(BackupPlace),
     Verify(BackupPlace),
     Now(BackupPlace, Box<NodeLogin>),
+    History(Box<HistoryArgs>),
+}
+
+/// Arguments of `bailiwick backup history`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryArgs {
+    pub key: String,
+    pub backup: BackupPlace,
+    /// It is asked for the targets, if there are none.
+    pub node: NodeLogin,
+    /// A wall time.
+    pub since: Option<Moment>,
+    pub count: usize,
+    pub shows_values: bool,
+    pub is_json: bool,
 }
 
 /// Arguments of `bailiwick restore`.
@@ -64,7 +88,12 @@ pub struct RestoreArgs {
     pub at: Option<RecoveryPoint>,
     /// `--at` as it was written, if it has an `M` that may mean months.
     pub ambiguous_at: Option<String>,
+    /// With `keys`, what they have in common.
     pub prefix: Vec<u8>,
+    /// Empty for all keys of the prefix.
+    pub keys: BTreeSet<Vec<u8>>,
+    /// True if only keys that the node lacks are restored.
+    pub only_missing: bool,
     pub accepts_gaps: bool,
     pub is_dry_run: bool,
     /// Whether `--replace` was given.
@@ -83,8 +112,14 @@ impl RestoreArgs {
     pub fn includes(&self, part: &str, is_other: bool) -> bool {
         match &self.only {
             Some(only) => only.iter().any(|it| it == part),
-            None => part == "keys" || is_other && self.prefix.is_empty(),
+            None => part == "keys" || is_other && self.prefix.is_empty() && !self.is_key_by_key(),
         }
+    }
+
+    /// Whether it leaves the other keys of the prefix alone.
+    #[must_use]
+    pub fn is_key_by_key(&self) -> bool {
+        self.only_missing || !self.keys.is_empty()
     }
 }
 
@@ -99,13 +134,35 @@ pub enum RestoreInto {
 }
 
 pub(super) fn backup() -> Command {
-    let usage = "bailiwick backup list|verify TARGET...\n       bailiwick backup now [TARGET...] [--from [HOST:]PORT]";
-    let action = Arg::new("ACTION").help("list, verify or now");
-    with_place(subcommand("backup", ABOUT_BACKUP, usage).args([action, address_flag("from")]))
+    let usage = "bailiwick backup list|verify TARGET...\n       bailiwick backup now [TARGET...] [--from [HOST:]PORT]\n       \
+                 bailiwick backup history KEY [TARGET...] [--since TIME] [--values] [--json]";
+    with_place(
+        subcommand("backup", ABOUT_BACKUP, usage).args([
+            Arg::new("ACTION").help("list, verify, now or history"),
+            address_flag("from"),
+            flag(
+                "since",
+                "TIME",
+                "For history: only from this time on, such as -8h",
+            )
+            .allow_hyphen_values(true),
+            flag(
+                "count",
+                "N",
+                "For history: only the last N changes [default: 100]",
+            )
+            .value_parser(clap::value_parser!(usize)),
+            switch(
+                "values",
+                "For history: also shows arguments, and the values of strings",
+            ),
+            switch("json", "For history: prints a line of JSON for each change"),
+        ]),
+    )
 }
 
 pub(super) fn restore() -> Command {
-    let usage = "bailiwick restore <TARGET... | --from-data DIR> [--at TIME] [--prefix PREFIX]\n           \
+    let usage = "bailiwick restore <TARGET... | --from-data DIR> [--at TIME] [--prefix PREFIX | --single-key KEY...]\n           \
                  <--data DIR | --rdb FILE | --to [HOST:]PORT>";
     let only =
         "What --to restores [default: keys; into another database and without --prefix, all]";
@@ -123,7 +180,13 @@ pub(super) fn restore() -> Command {
             )
             .allow_hyphen_values(true),
             flag("prefix", "PREFIX", "Only keys that begin with this")
-                .value_parser(clap::value_parser!(std::ffi::OsString)),
+                .value_parser(clap::value_parser!(OsString)),
+            flag("single-key", "KEY", "With --to: only this key, in all databases; may be repeated")
+                .value_parser(clap::value_parser!(OsString))
+                .action(ArgAction::Append)
+                .conflicts_with_all(["prefix", "only", "cancel"]),
+            switch("missing", "With --to: only adds the keys that are absent now")
+                .conflicts_with_all(["only", "cancel"]),
             directory(
                 "data",
                 "Data directory for a new node; must not exist or be empty",
@@ -163,13 +226,42 @@ fn with_place(command: Command) -> Command {
 
 /// Reads the flags of [`backup`].
 pub(super) fn read_backup(given: &ArgMatches) -> Result<Startup, ConfigError> {
-    let place = place(given)?;
+    if text(given, "ACTION").as_deref() == Some("history") {
+        return Ok(Startup::Backup(BackupArgs::History(
+            read_history(given)?.into(),
+        )));
+    }
+    let place = place(given, 0)?;
+    let is_given = |name: &&str| given.value_source(name) == Some(ValueSource::CommandLine);
+    if let Some(name) = ["since", "count", "values", "json"]
+        .into_iter()
+        .find(is_given)
+    {
+        return Err(expected(&format!("history with --{name}"), "backup"));
+    }
     Ok(Startup::Backup(match text(given, "ACTION").as_deref() {
         Some("now") => BackupArgs::Now(place, login::read(given, "from")?.into()),
         Some("list") if !place.targets.is_empty() => BackupArgs::List(place),
         Some("verify") if !place.targets.is_empty() => BackupArgs::Verify(place),
-        _ => return Err(expected("list TARGET, verify TARGET, or now", "backup")),
+        _ => {
+            return Err(expected(
+                "list TARGET, verify TARGET, now, or history KEY",
+                "backup",
+            ));
+        }
     }))
+}
+
+fn read_history(given: &ArgMatches) -> Result<HistoryArgs, ConfigError> {
+    Ok(HistoryArgs {
+        key: text(given, "TARGET").ok_or_else(|| expected("a KEY after history", "backup"))?,
+        backup: place(given, 1)?,
+        node: login::read(given, "from")?,
+        since: wall_time(given, "since")?,
+        count: given.get_one("count").copied().unwrap_or(100),
+        shows_values: given.get_flag("values"),
+        is_json: given.get_flag("json"),
+    })
 }
 
 /// Reads the flags of [`restore`].
@@ -209,9 +301,14 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
         }
         _ => None,
     };
-    let prefix = given.get_one::<std::ffi::OsString>("prefix").cloned();
+    let prefix = given.get_one::<OsString>("prefix").cloned();
+    let keys = given
+        .get_many::<OsString>("single-key")
+        .into_iter()
+        .flatten();
+    let keys = BTreeSet::from_iter(keys.map(|it| it.clone().into_encoded_bytes()));
     let args = RestoreArgs {
-        backup: place(given)?,
+        backup: place(given, 0)?,
         from_data: given
             .get_many("from-data")
             .into_iter()
@@ -220,7 +317,9 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
             .collect(),
         at,
         ambiguous_at: text(given, "at").filter(|it| may_mean_months(it)),
-        prefix: prefix.unwrap_or_default().into_encoded_bytes(),
+        prefix: prefix.map_or_else(|| common_prefix(&keys), OsString::into_encoded_bytes),
+        keys,
+        only_missing: given.get_flag("missing"),
         accepts_gaps: given.get_flag("partial"),
         is_dry_run: given.get_flag("dry-run"),
         is_confirmed: given.get_flag("replace"),
@@ -234,6 +333,9 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
             if args.is_dry_run || args.is_confirmed =>
         {
             return wrong("--to with --dry-run or --replace");
+        }
+        RestoreInto::Directory(_) | RestoreInto::File(_) if args.is_key_by_key() => {
+            return wrong("--to with --single-key or --missing");
         }
         _ if args.backup.targets.is_empty() == args.from_data.is_empty() => {
             return wrong("either a TARGET or --from-data DIR");
@@ -250,17 +352,29 @@ pub(super) fn read_restore(given: &ArgMatches) -> Result<Startup, ConfigError> {
     Ok(Startup::Restore(args))
 }
 
-fn place(given: &ArgMatches) -> Result<BackupPlace, ConfigError> {
+fn common_prefix(keys: &BTreeSet<Vec<u8>>) -> Vec<u8> {
+    let ends = keys.first().zip(keys.last());
+    let pairs = ends
+        .into_iter()
+        .flat_map(|(first, last)| first.iter().zip(last));
+    pairs.take_while(|(a, b)| a == b).map(|it| *it.0).collect()
+}
+
+/// The targets follow so many other arguments.
+fn place(given: &ArgMatches, skipped: usize) -> Result<BackupPlace, ConfigError> {
     let lists = Vec::from_iter(
         given
             .get_many::<String>("TARGET")
             .into_iter()
             .flatten()
+            .skip(skipped)
             .cloned(),
     );
     Ok(BackupPlace {
         targets: Target::parse_list(&lists.join(",")).map_err(ConfigError::Usage)?,
-        key_file: text(given, "backup-key-file").unwrap_or_default(),
+        key_file: text(given, "backup-key-file")
+            .or_else(|| init_folder::backup_key_file(given.get_one::<PathBuf>("folder")?))
+            .unwrap_or_default(),
     })
 }
 

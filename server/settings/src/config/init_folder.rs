@@ -11,6 +11,15 @@ use crate::tls::INIT_CA_FILE;
 /// The file with the password of the default user.
 pub const PASSWORD_FILE: &str = "password";
 
+/// The file with the key of the backup.
+pub const BACKUP_KEY_FILE: &str = "backup.key";
+
+/// The path of that file, if the folder has it.
+pub(super) fn backup_key_file(folder: &Path) -> Option<String> {
+    let path = Some(folder.join(BACKUP_KEY_FILE)).filter(|it| it.exists());
+    path?.to_str().map(str::to_owned)
+}
+
 /// The path of the record of a node within the folder. Their numbers count from 1.
 #[must_use]
 pub fn node_record_path(number: usize) -> String {

@@ -58,7 +58,7 @@ use std::fs;
 use std::path::PathBuf;
 
 pub use backup::BackupSettings;
-pub use backup_tools::{BackupArgs, BackupPlace, RestoreArgs, RestoreInto};
+pub use backup_tools::{BackupArgs, BackupPlace, HistoryArgs, RestoreArgs, RestoreInto};
 pub use compare::CompareArgs;
 pub use demo::{DemoArgs, DemoShape, Regions};
 pub use encodings::Encodings;

@@ -3,12 +3,14 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use bailiwick_backup::moment::Moment;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::Startup;
 use super::error::ConfigError;
 use super::flags::{LINE_COLUMNS, one_line, styles};
+use crate::clock;
 
 /// Describes a subcommand, still without flags.
 pub(super) fn subcommand(name: &str, about: &'static str, usage: &'static str) -> Command {
@@ -73,4 +75,20 @@ pub(super) fn parse(
         }
         Err(error) => Err(ConfigError::Usage(one_line(&error, &help))),
     }
+}
+
+/// Reads a flag with a time of day, or one relative to now.
+pub(super) fn wall_time(
+    given: &ArgMatches,
+    flag: &'static str,
+) -> Result<Option<Moment>, ConfigError> {
+    let parse = |value: String| {
+        let moment = Moment::parse(&clock::with_local_offset(&value), Moment(clock::now_ms()));
+        moment.ok_or_else(|| ConfigError::Flag {
+            flag,
+            value,
+            expected: "a time with its zone, as in \"2026-12-26 09:14Z\", or -8h".to_owned(),
+        })
+    };
+    text(given, flag).map(parse).transpose()
 }

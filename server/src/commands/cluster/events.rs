@@ -1,15 +1,16 @@
-//! CLUSTER EVENTS: the records of all nodes, merged.
+//! CLUSTER EVENTS: the records of all nodes, merged. CLUSTER NOTE adds to them.
 
 use std::collections::BTreeMap;
 
 use bailiwick_frame::Args;
-use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::commands::{CommandError, is_option};
 use serde::{Deserialize, Serialize};
 
-use crate::commands::{NodeContext, NodeOutcome};
+use crate::commands::{Flow, NodeContext, NodeOutcome};
 use crate::node::events::{Event, EventKind, EventQuery};
 
 const DEFAULT_COUNT: usize = 100;
+const NOTE_BYTES_MAX: usize = 512;
 
 /// The commands that show the same, and that a user must therefore be allowed.
 const SHOWS: &[&str] = &[
@@ -62,6 +63,24 @@ pub(crate) fn events(context: &mut NodeContext<'_>) -> NodeOutcome {
             missing,
         }
     })
+}
+
+/// `CLUSTER NOTE text [RESTORE]`.
+pub(crate) fn note(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let args = context.args;
+    let kind = match args.len() {
+        3 => EventKind::Command,
+        4 if is_option(args, 3, "restore") => EventKind::Restore,
+        _ => return Err(CommandError::Syntax),
+    };
+    if args.arg(2).len() > NOTE_BYTES_MAX {
+        return Err(CommandError::text("ERR A note may have at most 512 bytes"));
+    }
+    let text = format!("note: {}", String::from_utf8_lossy(args.arg(2)));
+    let event = Event::of_client(kind, &context.session.client, text);
+    context.node.events.record(event);
+    context.encoder().ok();
+    Ok(Flow::Continue)
 }
 
 fn parse(mut args: Args<'_>) -> Result<EventQuery, CommandError> {

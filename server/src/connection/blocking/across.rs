@@ -55,7 +55,7 @@ impl BlockedClient<'_> {
         let args = self.proposal.request.args(at);
         self.cache.remember(self.caller, None, command, args);
         let timeout_ms = timeout_of(&command, args, clock::now_ms()).and_then(Result::ok);
-        let mut taking = Taking::new(&self.caller.worker, &self.caller.session, command, args);
+        let mut taking = Taking::new(self.caller, command, args);
         self.caller.session.end_caching(command);
         match timeout_ms {
             Some(timeout_ms) => {

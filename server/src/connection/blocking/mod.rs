@@ -151,7 +151,8 @@ impl BlockedClient<'_> {
             (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
                 let session = (self.caller.client.id, database, protocol);
                 wakeup.set_recipient(self.caller.client.clone());
-                let wait = Waiting::new(&worker, wakeup, session, command, (args, key));
+                let mut wait = Waiting::new(&worker, wakeup, session, command, (args, key));
+                wait.users = self.caller.user_names();
                 self.caller.client.set_taking(command.is_write());
                 let done = self.wait_for_keys(wait, timeout_ms, has_looked).await;
                 self.caller.client.set_taking(false);
@@ -213,8 +214,7 @@ impl BlockedClient<'_> {
                         && takes_across(self.caller, command, args)
                     {
                         // A move has divided its keys, and it is a waiter nowhere.
-                        let taking =
-                            Taking::new(&self.caller.worker, &self.caller.session, command, args);
+                        let taking = Taking::new(self.caller, command, args);
                         drop(wait);
                         return Box::pin(self.wait_across(taking, deadline)).await;
                     }

@@ -16,6 +16,7 @@ use bailiwick_cluster::routing::blocked_request::{BlockingContext, is_null};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
 use bailiwick_group::proposal::Target;
 use bailiwick_keyspace::AccessClock;
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::commands::{
     ALL_REQUESTS, CommandError, CommandRef, Counters, Inspection, ScriptInput, SourceUse, Sources,
     is_rejection, lookup_logged, recheck_of,
@@ -23,11 +24,11 @@ use bailiwick_state_machine::commands::{
 use bailiwick_state_machine::state::ReadView;
 
 use super::waiting::recheck_after;
+use crate::connection::caller::Caller;
 use crate::connection::routing::ask::{ask, ask_to_take, nanos_of, prepared};
 use crate::connection::routing::join::leading;
 use crate::connection::routing::reroute::deadline;
 use crate::node::wait_lines::LineName;
-use crate::session::Session;
 use crate::worker::Worker;
 
 /// Number of rounds after which a look ends although its keys keep changing.
@@ -65,18 +66,15 @@ pub(super) struct Taking {
     database: usize,
     protocol: Protocol,
     author: u64,
+    users: UserNames,
     client: u64,
     /// Time that it took to execute.
     pub(super) nanos: u64,
 }
 
 impl Taking {
-    pub(super) fn new(
-        worker: &Rc<Worker>,
-        session: &Session,
-        command: CommandRef,
-        args: Args<'_>,
-    ) -> Self {
+    pub(super) fn new(caller: &Caller, command: CommandRef, args: Args<'_>) -> Self {
+        let (worker, session) = (&caller.worker, &caller.session);
         Self {
             worker: worker.clone(),
             command,
@@ -84,6 +82,7 @@ impl Taking {
             database: session.database,
             protocol: session.protocol,
             author: session.client.author(),
+            users: caller.user_names(),
             client: session.client.id,
             nanos: 0,
         }
@@ -150,6 +149,7 @@ impl Taking {
         let mut asking = prepared(&self.worker, words.get(0), self.database, self.protocol);
         let request = &mut asking.1.request;
         (request.author, request.client, request.is_atomic) = (self.author, self.client, true);
+        request.users.clone_from(&self.users);
         let answered = Box::pin(ask_to_take(&self.worker, asking)).await;
         self.nanos += nanos_of(&answered);
         let (reply, sources) = (answered.outcome.replies, self.sources());

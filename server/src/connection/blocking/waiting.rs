@@ -18,6 +18,7 @@ use bailiwick_group::group::wakeups::Wakeup;
 use bailiwick_group::proposal::Proposal;
 use bailiwick_replication::GroupId;
 use bailiwick_runtime::rare;
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::commands::{Blocked, CommandRef, Unblocked, recheck_of};
 use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
@@ -49,6 +50,7 @@ pub(crate) struct Waiting {
     blocked_request: BlockedRequest,
     pub(crate) command: CommandRef,
     client: u64,
+    pub(crate) users: UserNames,
     database: usize,
     protocol: Protocol,
     /// Time that it took to execute.
@@ -71,6 +73,7 @@ impl Waiting {
             blocked_request: BlockedRequest::new(wakeup, protocol, command, (args, key)),
             command,
             client,
+            users: UserNames::default(),
             database,
             protocol,
             nanos: 0,
@@ -117,6 +120,7 @@ impl Waiting {
             None => {
                 let mut asking = prepared(&worker, words.get(0), self.database, self.protocol);
                 asking.1.request.client = self.client;
+                asking.1.request.users.clone_from(&self.users);
                 let answered = ask_to_take(&worker, asking).await;
                 self.nanos += nanos_of(&answered);
                 answered

@@ -251,6 +251,7 @@ impl Routing {
         let (_, mut proposal) = prepared(worker, sent, session.database, session.protocol);
         (proposal.request.author, proposal.request.client) =
             (caller.client.author(), caller.client.id);
+        proposal.request.users = caller.user_names();
         if command.runs_script() {
             proposal.request.reader = caller.session.caching_client();
             defer_own_messages(caller);

@@ -16,6 +16,7 @@ use bailiwick_group::client_memory::Reservation;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_replication::{Feature, GroupId};
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome};
 use bailiwick_transaction::split::{self, Part, PartReply};
 
@@ -105,6 +106,7 @@ pub(crate) struct FanOutRequest {
     protocol: Protocol,
     database: usize,
     author: u64,
+    users: UserNames,
     client: u64,
     /// True if it came by a port for cluster clients.
     pub(crate) is_for_clusters: bool,
@@ -149,6 +151,7 @@ impl FanOutRequest {
                 _ => 0,
             },
             author: request.author,
+            users: request.users.clone(),
             client: request.client,
             is_for_clusters: false,
             only: None,
@@ -215,6 +218,7 @@ impl FanOutRequest {
         proposal.request.target = target.into();
         proposal.request.protocol = protocol;
         proposal.request.author = self.author;
+        proposal.request.users.clone_from(&self.users);
         proposal.request.client = self.client;
         proposal.request.set_request(words.get(0));
         let item = Item::command(0, self.database, command);

@@ -17,6 +17,7 @@ use bailiwick_group::client_memory::{MemoryAccount, Reservation};
 use bailiwick_group::proposal::{ProposalOutcome, ProposalRequest, Recipient};
 use bailiwick_replication::{CausalClock, Feature, GroupId, Level};
 use bailiwick_settings::clock;
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::commands::{
     ANONYMOUS_READER, CommandError, GroupView, Handler, LocalGroups, Outcome, PartCommand,
     Progress, Rehearsal, lookup_logged,
@@ -44,6 +45,7 @@ pub(crate) struct NodeGroups {
     pub(super) worker: Rc<Worker>,
     protocol: Protocol,
     pub(super) author: u64,
+    users: UserNames,
     pub(super) client: u64,
     recipient: Option<Arc<dyn Recipient>>,
     /// True if the client caches what its scripts read.
@@ -69,6 +71,7 @@ impl NodeGroups {
             worker: worker.clone(),
             protocol: request.protocol,
             author: request.author,
+            users: request.users.clone(),
             client: request.client,
             recipient: request.recipient.clone(),
             is_tracked: request.reader > 0,
@@ -147,6 +150,7 @@ impl GroupAccess for NodeGroups {
         }
         proposal.request.target = group.into();
         (proposal.request.author, proposal.request.client) = (self.author, self.client);
+        proposal.request.users.clone_from(&self.users);
         if self.is_tracked && proposal.request.runs_script {
             // The decider must not register the keys: other groups announce the changes of borrowed ones.
             proposal.request.reader = ANONYMOUS_READER;

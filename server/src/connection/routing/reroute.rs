@@ -187,6 +187,7 @@ fn single(ticket: Ticket, of: &Proposal, item: Item) -> Asking {
     proposal.request.target = of.request.target;
     proposal.request.protocol = of.request.protocol;
     proposal.request.author = of.request.author;
+    proposal.request.users.clone_from(&of.request.users);
     proposal.request.client = of.request.client;
     proposal.request.is_atomic = of.request.is_atomic;
     proposal.request.keeps_order = of.request.keeps_order;

@@ -274,7 +274,7 @@ impl KeyChanges {
     }
 
     /// Calls `work` with the list of records.
-    pub(super) fn with_list<R>(&self, work: impl FnOnce(&mut Vec<KeyChange>) -> R) -> R {
+    pub(crate) fn with_list<R>(&self, work: impl FnOnce(&mut Vec<KeyChange>) -> R) -> R {
         work(&mut self.list.borrow_mut())
     }
 

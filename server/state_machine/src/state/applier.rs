@@ -8,6 +8,7 @@ use bailiwick_ids::{ConfigurationId, Feature, GroupId, Level, LogIndex};
 use bailiwick_keyspace::AccessClock;
 
 use super::execute::PipelineProgress;
+use super::key_history::{HistoryStep, KeyHistory};
 use super::{
     ASK_FOR_DIGEST, Admission, DIGEST_EVERY, EntryHead, Member, PROXIED, ProposalHead, Ran,
     ReadView, State, digest, empty_keyspace, end_reply, not_served_by,
@@ -30,6 +31,7 @@ pub(super) struct Applier<'a> {
     pub(super) is_proxied: bool,
     pub(super) clock: &'a AccessClock,
     pub(super) counters: &'a Counters,
+    pub(super) history: Option<&'a mut KeyHistory>,
 }
 
 /// What the items of an entry leave to the following ones.
@@ -78,6 +80,15 @@ impl<'a> Applier<'a> {
             is_proxied: false,
             clock,
             counters,
+            history: None,
+        }
+    }
+
+    /// Tells the history of a key, if one is kept, what has just run.
+    #[inline]
+    pub(super) fn note_step(&mut self, step: HistoryStep<'_>) {
+        if let Some(history) = &mut self.history {
+            history.note(self.state, &self.counters.key_changes, step);
         }
     }
 
@@ -108,6 +119,9 @@ impl<'a> Applier<'a> {
     pub(super) fn admit(&mut self, proposal: &ProposalHead) -> Admission {
         let (origin, state) = (proposal.origin, &mut *self.state);
         let node = origin.node & !PROXIED;
+        if let Some(history) = &mut self.history {
+            history.set_users(b"");
+        }
         self.counters.key_changes.set_author(Author {
             node,
             incarnation: origin.incarnation,
@@ -322,7 +336,8 @@ impl<'a> Applier<'a> {
     }
 
     /// Ends the entry and takes a digest of the state if one is due.
-    pub(super) fn finish(self, takes_digests: bool) {
+    pub(super) fn finish(mut self, takes_digests: bool) {
+        self.note_step(HistoryStep::EndOfEntry);
         if self.counters.items.is_on() {
             self.counters.begin_item(ItemOutputs::BEHIND);
         }

@@ -122,7 +122,7 @@ fn examine(
     while let Some(item) = reader.next_item()? {
         match item {
             LoggedItem::Command(_, Some(_)) | LoggedItem::Transaction(_, Some(_)) => {}
-            LoggedItem::Author(_) | LoggedItem::Pipeline(_) => {}
+            LoggedItem::Author(_) | LoggedItem::Users(_) | LoggedItem::Pipeline(_) => {}
             LoggedItem::Command(..) | LoggedItem::Transaction(..) | LoggedItem::Expire(_) => {
                 if head.origin.is_proxied() {
                     return Err("only members of the group may propose this".into());

@@ -23,6 +23,7 @@ mod examine;
 mod execute;
 mod fresh_expiry;
 mod handoff;
+mod key_history;
 mod origins;
 mod outlet;
 mod read_view;
@@ -64,6 +65,7 @@ pub use execute::{
 };
 pub use fresh_expiry::{FreshExpiry, UndecidedEntry};
 pub use handoff::{ExportPosition, Exported};
+pub use key_history::{ChangeCause, KeyHistory, PastChange};
 pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
 pub use read_view::{ReadView, TransactionRefusal, as_step};

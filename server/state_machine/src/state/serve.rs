@@ -21,6 +21,7 @@ use bailiwick_keyspace::AccessClock;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
 use super::applier::next_random;
+use super::key_history::HistoryStep;
 use super::{Applier, ReplyLimits, State, end_reply};
 use crate::commands::{
     Command, CommandError, CommandRef, Counters, Outcome, ReadContext, ScriptInput, check_writable,
@@ -133,6 +134,7 @@ impl Applier<'_> {
         context.random = random;
         let outcome = run_waiting(&mut context, command, waiter.request(), out);
         key_changes.set_author(author);
+        self.note_step(HistoryStep::Waiter(id, command, waiter.request()));
         self.feed();
         outcome
     }

@@ -10,7 +10,7 @@ use bailiwick_settings::config::{NodeLogin, RestoreArgs};
 
 use super::running::{brings_shape, count_keys, is_other_database, refuse_uncovered_keys};
 use super::staging::patiently;
-use super::{Restored, clocks};
+use super::{Restored, clocks, single_keys};
 use crate::capture::plan_of;
 use crate::reading::Reading;
 
@@ -78,7 +78,9 @@ pub(super) fn try_out(
     reading: &mut Reading,
 ) -> Result<()> {
     reading.progress.say(&describe(args, login, restored)?);
-    if args.includes("keys", false) {
+    if args.is_key_by_key() {
+        single_keys::check(args, &mut NodeClient::log_in(login)?, &restored.image)?;
+    } else if args.includes("keys", false) {
         let (client, image) = (&mut NodeClient::log_in(login)?, &restored.image);
         let is_other = is_other_database(client, image)?;
         let status = clocks::check(client, image, is_other)?;
@@ -102,6 +104,13 @@ fn describe(args: &RestoreArgs, login: &NodeLogin, restored: &Restored) -> Resul
         true => "ANOTHER database than that of the backup",
         false => "the database of the backup",
     };
+    if args.is_key_by_key() {
+        let effect = single_keys::describe(args, image);
+        return Ok(format!(
+            "{} is {relation}. This would {effect}.",
+            login.address
+        ));
+    }
     let present = count_keys(client)?.map(|it| format!(", and has {it} keys"));
     let mut text = format!(
         "{} is {relation}{}. This would replace:",

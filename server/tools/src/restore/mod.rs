@@ -1,5 +1,5 @@
 //! `bailiwick restore`: builds the keys of a moment in memory (`source`), and writes them into a data
-//! directory (`directory`), an RDB file, or a running node (`running`).
+//! directory (`directory`), an RDB file, or a running node (`running`, or `single_keys`).
 
 mod children;
 mod clocks;
@@ -13,6 +13,7 @@ mod open_keys;
 mod orders;
 mod reordering;
 mod running;
+mod single_keys;
 mod source;
 mod spreads;
 mod staging;
@@ -91,7 +92,10 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion> {
                 consent::try_out(args, login, &restored, reading)?;
             } else {
                 consent::obtain(args, login, &restored, reading)?;
-                running::restore(args, login, &restored, reading)?;
+                match args.is_key_by_key() {
+                    true => single_keys::restore(args, login, &restored.image, reading)?,
+                    false => running::restore(args, login, &restored, reading)?,
+                }
             }
             restored
         }

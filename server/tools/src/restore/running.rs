@@ -169,11 +169,7 @@ fn restore_keys(
     key_file: &str,
     reading: &mut Reading,
 ) -> Result<()> {
-    let mut plan = plan_of(client)?;
-    if !kind.is_other && !plan.key_file.is_empty() && !key_file.is_empty() {
-        // The node's own path need not exist on this machine.
-        key_file.clone_into(&mut plan.key_file);
-    }
+    let mut plan = plan_for_undoing(client, kind.is_other, key_file)?;
     let (nodes, checked) = (clocks::check(client, image, kind.is_other)?, Instant::now());
     // A new cluster has no keys to lose, and its nodes may share the restored ones.
     let may_evict = match nodes.check_room(image) {
@@ -231,9 +227,10 @@ fn restore_keys(
         Some(staging.commit(is_exact, &mut reading.progress)?)
     };
     if let Some(before) = before {
+        let prefix = Some(("prefix", &*image.prefix)).filter(|it| !it.1.is_empty());
         reading
             .progress
-            .say(&undo_advice(&plan, login, &image.prefix, &before));
+            .say(&undo_advice(&plan, login, prefix.as_slice(), &before));
     }
     for prefix in &plan.open_prefixes {
         if prefix.starts_with(&image.prefix) || image.prefix.starts_with(prefix) {
@@ -262,6 +259,20 @@ fn restore_keys(
     Ok(())
 }
 
+/// Asks the node for its backup. `key_file` is that of the backup which is restored.
+pub(super) fn plan_for_undoing(
+    client: &mut NodeClient,
+    is_other: bool,
+    key_file: &str,
+) -> Result<CapturePlan> {
+    let mut plan = plan_of(client)?;
+    if !is_other && !plan.key_file.is_empty() && !key_file.is_empty() {
+        // The node's own path need not exist on this machine.
+        key_file.clone_into(&mut plan.key_file);
+    }
+    Ok(plan)
+}
+
 /// Only staged keys are safe from eviction, and those of open prefixes are never staged.
 fn warn_of_evictions(client: &mut NodeClient, image: &Image, reading: &mut Reading) -> Result<()> {
     // In this order, since a node that is no longer full has done its evicting.
@@ -281,15 +292,23 @@ fn warn_of_evictions(client: &mut NodeClient, image: &Image, reading: &mut Readi
     Ok(())
 }
 
-fn undo_advice(plan: &CapturePlan, login: &NodeLogin, prefix: &[u8], before: &str) -> String {
+/// `selection` has the flags that choose the keys, with their values.
+pub(super) fn undo_advice(
+    plan: &CapturePlan,
+    login: &NodeLogin,
+    selection: &[(&str, &[u8])],
+    before: &str,
+) -> String {
     let source = match &*plan.targets {
         "" => "--from-data COPY-OF-DATA-DIRECTORY".to_owned(),
         targets => shell_word(targets),
     };
     let mut line = format!("to undo this: bailiwick restore {source} --at \"{before}\"");
+    for (flag, value) in selection {
+        line += &format!(" --{flag} {}", shell_word(&String::from_utf8_lossy(value)));
+    }
     for (flag, value) in [
-        ("prefix", &*String::from_utf8_lossy(prefix)),
-        ("backup-key-file", &plan.key_file),
+        ("backup-key-file", &*plan.key_file),
         ("to", &login.address),
         ("user", login.user.as_deref().unwrap_or_default()),
     ] {

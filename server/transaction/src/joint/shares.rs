@@ -102,6 +102,7 @@ impl Shares {
         let request = &mut part.request;
         (request.target, request.protocol) = (group.into(), asked.protocol);
         (request.author, request.client) = (asked.author, asked.client);
+        request.users.clone_from(&asked.users);
         request.wants_ends = true;
         self.parts.push(part);
         self.groups.push(group);

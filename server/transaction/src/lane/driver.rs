@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bailiwick_authority::transactions::Key;
 use bailiwick_group::proposal::{ProposalRequest, Recipients};
+use bailiwick_state_machine::author::UserNames;
 use tokio::sync::oneshot;
 
 use super::commit::commit;
@@ -153,6 +154,7 @@ fn access_for<N: NodeAccess>(node: &N, batch: &[Submission]) -> N {
     node.for_request(&ProposalRequest {
         protocol: first.protocol,
         author: first.author,
+        users: UserNames::union(requests.clone().map(|it| &it.users)),
         reader: first.reader,
         client: if batch.len() == 1 { first.client } else { 0 },
         itemizes_calls: requests.clone().any(|it| it.itemizes_calls),

@@ -5,6 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use bailiwick_group::proposal::Proposal;
+use bailiwick_state_machine::author::UserNames;
 
 use super::NodeAccess;
 use super::submission::{JointWork, Report, Submission};
@@ -113,11 +114,13 @@ fn work_of_steps(node: &impl NodeAccess, batch: &[Submission], shows_order: bool
     {
         groups.extend(node.routes().iter().flat_map(|it| it.groups_with(b"")));
     }
+    let users = UserNames::union(requests.iter().map(|it| &it.users));
     let parts = groups.into_iter().map(|group| {
         let mut part = Proposal::spare(batch[0].proposal.mailbox.clone(), 0);
         let (request, asked) = (&mut part.request, requests[0]);
         (request.target, request.protocol) = (group.into(), asked.protocol);
         (request.author, request.client) = (asked.author, 0);
+        request.users.clone_from(&users);
         part.outcome.room = node.reply_room();
         part
     });

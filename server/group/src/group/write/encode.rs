@@ -1,5 +1,6 @@
 //! Writes proposals as items of a log entry.
 
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::state::{PipelineHead, ProposalWriter};
 
 use super::refusal::Refusals;
@@ -35,7 +36,13 @@ pub(crate) fn encode_items(
     proposals: &[Box<Proposal>],
     refusals: &Refusals,
 ) {
+    let mut users = &UserNames::default();
     for asked in proposals.iter().map(|proposal| &proposal.request) {
+        if asked.users != *users && (0..asked.items.len()).any(|at| is_logged(asked, at, refusals))
+        {
+            users = &asked.users;
+            writer.users(users);
+        }
         writer.give(asked.given.clone());
         let pipeline = asked.pipeline_head().map(|it| (writer.pipeline(it), it));
         let before = writer.items();

@@ -264,6 +264,15 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         ..CLUSTER_SUB.node(NodeCommand::ClusterNodes)
     },
     Command {
+        name: "note",
+        arity: -3,
+        flags: CHANGES_GROUP | LEVEL_9,
+        since: SINCE_OPERATING,
+        summary: "Adds a text to the recorded events.",
+        syntax: "text [RESTORE]",
+        ..CLUSTER_SUB.node(NodeCommand::ClusterNote)
+    },
+    Command {
         name: "plan",
         arity: -2,
         flags: CHANGES_GROUP | LEVEL_7,

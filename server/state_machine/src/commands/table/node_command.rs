@@ -92,6 +92,7 @@ pub enum NodeCommand {
     ClusterActivity,
     ClusterCredentials,
     ClusterEvents,
+    ClusterNote,
     ClusterStop,
     ClusterTrends,
     ClusterTransactions,

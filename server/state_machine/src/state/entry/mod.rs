@@ -25,6 +25,7 @@
 //!           | TIERED_BUDGET growth script           like BUDGET, if keys without a rule can go to disk
 //!           | FAILED write call error               a call of this proposal meets damage, and fails
 //!           | TOO_LONG request                      refuse this request of the proposal: its reply would not fit
+//!           | USERS names                           on whose behalf the following requests are made
 //! ```
 //!
 //! Fixed-size numbers are little-endian, the others LEB128; byte strings are preceded by their
@@ -47,6 +48,9 @@
 //! **Authors** are only recorded for clients that do not want to be notified of their own changes,
 //! so that their nodes can recognize these changes. No state depends on it.
 //!
+//! **Users** ([`UserNames`](crate::author::UserNames)) are named once all nodes have level 9, so
+//! the first of them may stand in an entry of level 8, which no earlier build will read.
+//!
 //! **Pipelines** ([`PipelineHead`]) are written as authors that no client has. So they may be proposed
 //! to a group of any level and build, which ignores them below level 7. From level 8, bits 34 to 62
 //! hold [`PipelineHead::tracked`].
@@ -58,7 +62,7 @@
 //! as it was first run. A leader writes entries that all members can read
 //! ([`State::next_level`](super::State::next_level)).
 //!
-//! **Version 8** had no FAILED or TOO_LONG. **Version 7** had no TIER_FULL, REPORTER, OFFSET or
+//! **Version 8** had no FAILED, TOO_LONG or USERS. **Version 7** had no TIER_FULL, REPORTER, OFFSET or
 //! TIERED_BUDGET, and no overdrawn prefixes.
 //! **Versions 5 and 6** had no BUDGET, MOMENT or FULL. **Version 4** had no AUTHOR. **Version 3** had no
 //! REFUSE_GROWTH. **Version 2** had no group in its GENESIS, as there was only group 0, and left
@@ -120,6 +124,7 @@ const OFFSET: u8 = 17;
 const TIERED_BUDGET: u8 = 18;
 const FAILED: u8 = 19;
 const TOO_LONG: u8 = 20;
+const USERS: u8 = 21;
 
 /// The bit of an author that makes it the head of a pipeline.
 const PIPELINE: u64 = 1 << 63;

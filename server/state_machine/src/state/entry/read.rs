@@ -15,7 +15,7 @@ use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FAILED,
     FULL, GENESIS, MOMENT, NO_SPLICES, OFFSET, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION,
     PipelineHead, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL,
-    TIERED_BUDGET, TOO_LONG, TRANSACTION, Watched,
+    TIERED_BUDGET, TOO_LONG, TRANSACTION, USERS, Watched,
 };
 use crate::commands::{CallPlace, MemoryBudget, Shortage};
 
@@ -43,6 +43,8 @@ pub(crate) enum LoggedItem<'a> {
     Offset(ClockOffset),
     /// The client that makes the following changes; 0 for none.
     Author(u64),
+    /// The names of the users who make the following requests.
+    Users(&'a [u8]),
     Pipeline(PipelineHead),
     /// The removal of up to this many expired keys.
     Expire(u64),
@@ -355,6 +357,7 @@ impl<'a> ItemReader<'a> {
                 script_bytes: reader.varint()?,
                 is_tiered: tag == TIERED_BUDGET,
             }),
+            USERS => LoggedItem::Users(reader.string()?),
             TOO_LONG => LoggedItem::TooLong(reader.length()?),
             MOMENT => reader.varint().map(|_| LoggedItem::Moment)?,
             OFFSET => LoggedItem::Offset(ClockOffset(i64::from_le_bytes(reader.array()?))),

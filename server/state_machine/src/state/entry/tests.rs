@@ -51,6 +51,7 @@ fn item_text(reader: &ItemReader<'_>, item: &LoggedItem<'_>) -> String {
         } => format!("genesis {databases} {hash_seed} {group}"),
         LoggedItem::Seal(next) => format!("seal {} {:?}", next.0, next.1),
         LoggedItem::Digest(index, digest) => format!("digest {index} {digest}"),
+        LoggedItem::Users(names) => format!("users {}", names.escape_ascii()),
     }
 }
 

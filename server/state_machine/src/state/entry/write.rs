@@ -16,8 +16,9 @@ use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, FULL, GENESIS,
     MAX_PENDING_PROPOSALS, MOMENT, OFFSET, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND,
     PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, REPORTER, SEAL, STEP_ANSWERED,
-    STEP_COMMAND, TIER_FULL, TIERED_BUDGET, TRANSACTION, Watched,
+    STEP_COMMAND, TIER_FULL, TIERED_BUDGET, TRANSACTION, USERS, Watched,
 };
+use crate::author::UserNames;
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 
 /// Size up to which an argument is copied together with the bytes behind it.
@@ -254,6 +255,12 @@ impl<'a> ProposalWriter<'a> {
     pub fn author(&mut self, number: u64) {
         self.item(AUTHOR);
         put_varint(self.out, number);
+    }
+
+    /// Adds the users of the following items, who are unknown at the start of each proposal.
+    pub fn users(&mut self, users: &UserNames) {
+        self.item(USERS);
+        put_bytes(self.out, users.as_bytes());
     }
 
     /// Adds the head of a pipeline, and returns its position.

@@ -18,6 +18,7 @@ use crate::commands::{
 };
 use crate::state::entry::LoggedCall;
 use crate::state::examine::usable_databases;
+use crate::state::key_history::HistoryStep;
 use crate::state::{Applier, ItemReader, LoggedItem, MAX_DATABASES, PipelineHead, refuse};
 
 pub(super) const SKIPPED: CommandError = CommandError::text(
@@ -136,11 +137,12 @@ impl<'a> Execution<'a> {
             let args = self.reader.args(first);
             let command = look_up(args).ok_or_else(|| unknown(args))?;
             // Scripts and internal commands change their context, a subcommand has two names, and
-            // effects are recorded item by item.
+            // effects and histories are recorded item by item.
             let is_single = command.runs_script()
                 || command.has(Flag::Internal)
                 || !command.parent.is_empty()
-                || self.applier.counters.effects.is_on();
+                || self.applier.counters.effects.is_on()
+                || self.applier.history.is_some();
             let count = match is_single {
                 true => 1,
                 false => 1 + self.reader.read_repeats(first, LOOK_AHEAD - total - 1),
@@ -277,6 +279,10 @@ impl<'a> Execution<'a> {
                     .all(|args| !finds_keys_to_read(command, args));
             let answered = if goes_on { done - before } else { 0 };
             applier.progress.pipeline.advance(answered, halts);
+            if applier.history.is_some() {
+                let args = self.reader.args(calls.first);
+                applier.note_step(HistoryStep::Command(calls.command, args));
+            }
             applier.serve();
             if let Some((stopwatch, began_ns, args)) = timed {
                 let place = RequestPlace {
@@ -312,12 +318,14 @@ impl<'a> Execution<'a> {
             LoggedItem::Expire(limit) => {
                 sink.begin_request(&applier.view(), None);
                 applier.expire(limit);
+                applier.note_step(HistoryStep::Upkeep);
                 applier.serve();
                 sink.expired();
             }
             LoggedItem::Evict(database, key) => {
                 self.applier.check_database(database)?;
                 self.applier.evict(database, key);
+                self.applier.note_step(HistoryStep::Upkeep);
                 self.applier.serve();
             }
             LoggedItem::Moment => {}
@@ -334,6 +342,11 @@ impl<'a> Execution<'a> {
             }
             LoggedItem::TooLong(request) => self.too_long.push(request),
             LoggedItem::Author(number) => applier.counters.key_changes.set_author_number(number),
+            LoggedItem::Users(names) => {
+                if let Some(history) = &mut applier.history {
+                    history.set_users(names);
+                }
+            }
             LoggedItem::Pipeline(head) => self.begin_pipeline(head, sink),
             LoggedItem::Genesis {
                 databases,

@@ -45,7 +45,9 @@ pub use sink::{LocalClients, Ran, ReplySink};
 pub use stopwatch::{RequestPlace, Stopwatch, TimedCommand, as_sent, may_be_slow};
 
 use super::applier::EntryProgress;
-use super::{Admission, Applier, EntryBytes, EntryName, ItemReader, Origin, State, commands_of};
+use super::{
+    Admission, Applier, EntryBytes, EntryName, ItemReader, KeyHistory, Origin, State, commands_of,
+};
 use crate::commands::{Counters, ScriptInput};
 use error::EntryFault;
 use item::Execution;
@@ -57,6 +59,8 @@ use sink::{DiscardedReplies, NoClients};
 pub struct Executor {
     /// Limits on the replies that are kept for other nodes.
     pub limits: ReplyLimits,
+    /// Collects the changes of one key.
+    pub history: Option<Box<KeyHistory>>,
     discarded: Vec<u8>,
     proxied: Vec<(Origin, u64)>,
     /// True if long replies were kept since [`Executor::trim_replies`].
@@ -171,7 +175,7 @@ impl Executor {
         environment: Environment<'_>,
         clients: &mut impl LocalClients,
     ) -> Result<(), ExecuteError> {
-        let entry = entry.into();
+        let (entry, mut history) = (entry.into(), self.history.take());
         let mut run = || {
             let (head, reader) = ItemReader::of_entry(entry)?;
             if head.time_ms < state.time_ms {
@@ -188,6 +192,7 @@ impl Executor {
             let clock = AccessClock::new(environment.policy, head.time_ms, head.seed);
             let suspension = state.suspension.take();
             let mut applier = Applier::new(state, head, &clock, environment.counters);
+            applier.history = history.as_deref_mut();
             match suspension {
                 Some(suspension) => applier.progress = suspension.progress,
                 None => applier.begin(index),
@@ -209,7 +214,9 @@ impl Executor {
             };
             self.run_proposals(execution, suspension, clients)
         };
-        run().map_err(|fault| fault.at(index))
+        let outcome = run().map_err(|fault| fault.at(index));
+        self.history = history;
+        outcome
     }
 
     fn run_proposals(

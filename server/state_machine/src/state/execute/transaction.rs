@@ -16,6 +16,7 @@ use super::proxied::ReplyBudget;
 use super::sink::ReplySink;
 use crate::commands::{CommandError, CountersMark, Outcome, ScriptInput, finds_keys, limits};
 use crate::state::entry::LoggedTransaction;
+use crate::state::key_history::HistoryStep;
 use crate::state::{Applier, LoggedStep, TransactionRefusal, Watched, as_step};
 
 /// A transaction of up to this many commands is run without an allocation.
@@ -167,6 +168,7 @@ impl Execution<'_> {
             mark.keep();
         }
         sink.end_transaction();
+        applier.note_step(HistoryStep::Transaction);
         applier.serve();
         Ok(true)
     }

@@ -91,7 +91,7 @@ impl<'a> CopyView<'a> {
                 )
             };
             let answered = match item {
-                LoggedItem::Author(_) | LoggedItem::Pipeline(_) => continue,
+                LoggedItem::Author(_) | LoggedItem::Users(_) | LoggedItem::Pipeline(_) => continue,
                 LoggedItem::Command(call, Some(protocol)) => {
                     run(call, &mut Encoder::limited(&mut reply, protocol, &room))
                 }
