@@ -17,7 +17,7 @@ tls:
   # A Secret with tls.crt, tls.key and ca.crt. If set, port 6379 accepts only TLS.
   secretName: ""
 
-# standalone makes the cluster look like one Redis, which suits all client libraries.
+# unified makes the cluster look like one Redis, to all client libraries and to operators.
 # Empty for the node's default, member.
 clientView: ""
 

@@ -138,7 +138,9 @@ impl NodeClient {
         for address in login.address.split_terminator(',').map(str::trim) {
             let probed = Self::open_at(login, address, timeout, Some(PROBE_TIMEOUT));
             let probed = probed.and_then(|mut node| {
-                let reply = node.call(&[b"PING"])?;
+                // Another user may lack the right to PING, and each denial is an event.
+                let reply =
+                    node.call(&[login.user.as_ref().map_or("PING", |_| "HELLO").as_bytes()])?;
                 node.client
                     .set_read_timeout(timeout)
                     .map_err(|it| node.broken(it))?;

@@ -6,10 +6,13 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_control::databases;
 use bailiwick_directory::cluster_file::Secret;
-use bailiwick_frame::{Args, RequestBuf};
+use bailiwick_frame::{Args, ErrorCode, ErrorRetry, RequestBuf};
+use bailiwick_replication::Feature;
 use bailiwick_services::acl::UserChange;
 use bailiwick_settings::config::{ClusterValues, Parameter, Section};
-use bailiwick_state_machine::commands::{CommandError, Outcome, glob_matches, is_option};
+use bailiwick_state_machine::commands::{
+    CommandError, FINISH_UPGRADE, Outcome, glob_matches, is_option,
+};
 
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::{EVENT_CLASSES, Node, thresholds};
@@ -76,12 +79,12 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     context.blocking(move |out| {
         thresholds::change(&node, thresholds)?;
         if !shared.get(0).is_empty() {
-            set_for_cluster(&node, shared.get(0))?;
+            set_for_cluster(&node, shared.get(0)).map_err(with_way_out)?;
         }
         // Without a majority, this node must not be left with a password of its own.
         let mut password = password;
         if let Some(password) = password.take_if(|_| is_unified) {
-            node.change_users(&password, Some(&client))?;
+            (node.change_users(&password, Some(&client))).map_err(with_way_out)?;
         }
         match shares_events {
             true => node.share_event_classes(|| change(&node, own.get(0)))?,
@@ -105,7 +108,28 @@ fn divide<'a>(words: &[&'a [u8]]) -> (Vec<&'a [u8]>, Vec<&'a [u8]>) {
     (shared.concat(), own.concat())
 }
 
+/// Adds to the error of a group that cannot be reached what works without it.
+fn with_way_out(error: CommandError) -> CommandError {
+    let text = error.to_string();
+    let code = ErrorCode::of(&text);
+    match code == ErrorCode::Uncertain || code.retry() == ErrorRetry::Soon {
+        true => CommandError::composed(format!(
+            "{text}. After ROUTE SCOPE NODE, CONFIG SET changes this node alone"
+        )),
+        false => error,
+    }
+}
+
 fn set_for_cluster(node: &Node, pairs: Args<'_>) -> Outcome {
+    // An earlier version would fall back to the view `member`.
+    let unifies = |at| is_option(pairs, at, "client-view") && is_option(pairs, at + 1, "unified");
+    if (0..pairs.len().saturating_sub(1)).step_by(2).any(unifies)
+        && node.core.lacks(Feature::OPERATOR_QUESTIONS)?
+    {
+        return Err(CommandError::composed(format!(
+            "ERR the previous version does not know client-view unified; {FINISH_UPGRADE}"
+        )));
+    }
     node.change_cluster_settings(|values, revision| {
         values.set(pairs, &node.settings.load_full(), revision)
     })

@@ -21,6 +21,8 @@ use bailiwick_runtime::{Wait, threads};
 use bailiwick_services::redis_client::RedisClient;
 use parking_lot::Mutex;
 
+use crate::node::PROBE_CLIENT;
+
 /// Time between two rounds.
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -155,7 +157,9 @@ fn measure(shared: &Shared, region: &str, addresses: &[SocketAddr]) {
 
 fn cost_of(prefix: &[u8], connection: &mut Option<RedisClient>, addresses: &[SocketAddr]) -> Cost {
     if connection.is_none() {
-        *connection = RedisClient::connect(addresses, ANSWER_TIMEOUT).ok();
+        let mut opened = RedisClient::connect(addresses, ANSWER_TIMEOUT).ok();
+        let naming = ["CLIENT", "SETNAME", PROBE_CLIENT].map(str::as_bytes);
+        *connection = opened.take_if(|it| time(it, &naming).is_ok());
     }
     let Some(open) = connection.as_mut() else {
         return Cost::Failed("no node".to_owned());

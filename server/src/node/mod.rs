@@ -92,6 +92,9 @@ use stats::WorkerStats;
 use status_reports::StatusReports;
 use topology::SlotCache;
 
+/// The name of the demo's clients that measure round trips. They would fill the slow log.
+pub(crate) const PROBE_CLIENT: &str = "bailiwick-demo-probe";
+
 /// The optimizations of transactions that this process uses, if a test has switched some off.
 pub static OPTIMIZATIONS: OnceLock<Optimizations> = OnceLock::new();
 
@@ -596,6 +599,9 @@ impl Node {
             return None;
         }
         let (client, max_len, mut id) = (client(), settings.slowlog_max_len, None);
+        if client.name.starts_with(PROBE_CLIENT) {
+            return None;
+        }
         let withheld = self
             .rule_against(args.iter().skip(1))
             .map(|rule| RequestBuf::of([args.arg(0), format!("(withheld by {rule})").as_bytes()]));

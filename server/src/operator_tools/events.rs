@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bailiwick_runtime::wait;
 use bailiwick_services::node_client::{NodeClient, NodeError};
-use bailiwick_settings::config::EventsArgs;
+use bailiwick_settings::config::{EventsArgs, NodeLogin, init_folder};
 use bailiwick_tools::Completion;
 
 use super::{REPLY_TIMEOUT, ToolError, completion, print, remark};
@@ -41,10 +41,19 @@ fn follow(
     first: EventsReply,
 ) -> Result<Completion, ToolError> {
     let (mut node, mut cursor, mut missing) = (Some(node), first.cursor, first.missing);
+    let password_in_folder = || init_folder::login(args.folder.as_ref()?).ok()?.password;
+    let uses_folder = args.node.password == password_in_folder();
+    // A rotation changes the password, and then disconnects this client.
+    let reconnect = || {
+        let password = uses_folder.then(password_in_folder).flatten();
+        let login = NodeLogin {
+            password: password.or_else(|| args.node.password.clone()),
+            ..args.node.clone()
+        };
+        NodeClient::open(&login, REPLY_TIMEOUT)
+    };
     while wait::pause(FOLLOW_EVERY) {
-        let opened = node
-            .take()
-            .map_or_else(|| NodeClient::open(&args.node, REPLY_TIMEOUT), Ok);
+        let opened = node.take().map_or_else(reconnect, Ok);
         let asked = opened.and_then(|mut it| Ok((ask(&mut it, args, &cursor, None)?, it)));
         let now_missing = match asked {
             Ok((reply, used)) => {
@@ -115,7 +124,10 @@ fn describe(event: &Event) -> String {
         part("  by ", &event.user),
         part(" from ", &event.client),
         part(" named ", &event.client_name),
-        part("  restore --at ", &event.restore_at),
+        match &*event.restore_at {
+            "" => String::new(),
+            at => format!("  restore --at \"{at}\""),
+        },
     ]
     .concat()
 }

@@ -63,7 +63,7 @@ pub struct NewCluster {
     pub backup_to: Option<String>,
     /// A valid value of `maxmemory`.
     pub maxmemory: Option<String>,
-    /// The folder of a lost cluster, whose CA, password and backup key it keeps.
+    /// The folder of a lost cluster, whose CA, password, backup key and hostname it keeps.
     pub credentials_from: Option<PathBuf>,
 }
 
@@ -104,7 +104,7 @@ pub(super) fn command() -> Command {
         ),
         directory(
             "credentials-from",
-            "The folder of a lost cluster of this name, whose CA, password and backup key are kept",
+            "The folder of a lost cluster of this name, whose CA, password, backup key and hostname are kept",
         ),
     ];
     subcommand("init", ABOUT, USAGE)

@@ -1,13 +1,13 @@
 //! The command lines of `bailiwick events`, `top` and `stop`; `bailiwick::operator_tools` carries them out.
 
-use bailiwick_backup::moment::Moment;
+use std::path::PathBuf;
+
 use clap::{Arg, ArgMatches, Command, value_parser};
 
 use super::Startup;
 use super::error::ConfigError;
 use super::login::{self, NodeLogin, address_flag, with_login};
-use super::subcommand::{flag, subcommand, switch, text};
-use crate::clock;
+use super::subcommand::{flag, subcommand, switch, text, wall_time};
 
 const ABOUT_EVENTS: &str = "\
 Lists what has happened on all nodes of a cluster, oldest first: administrative commands, flushes,
@@ -34,6 +34,8 @@ Exit codes: 0 the node stops, 1 it does not, 2 invalid arguments.";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventsArgs {
     pub node: NodeLogin,
+    /// The folder of `init`, if one was given.
+    pub folder: Option<PathBuf>,
     /// Options of `CLUSTER EVENTS`, with their values.
     pub filters: Vec<(&'static str, String)>,
     /// The number of past events; `None` for all.
@@ -100,15 +102,7 @@ pub(super) fn events() -> Command {
 pub(super) fn read_events(given: &ArgMatches) -> Result<Startup, ConfigError> {
     let mut filters = Vec::new();
     for (flag, option) in [("since", "SINCE"), ("until", "UNTIL")] {
-        if let Some(value) = text(given, flag) {
-            let moment = Moment::parse(&clock::with_local_offset(&value), Moment(clock::now_ms()));
-            let moment = moment.ok_or_else(|| ConfigError::Flag {
-                flag,
-                value,
-                expected: "a time with its zone, as in \"2026-12-26 09:14Z\", or -8h".to_owned(),
-            })?;
-            filters.push((option, moment.0.to_string()));
-        }
+        filters.extend(wall_time(given, flag)?.map(|it| (option, it.0.to_string())));
     }
     for (flag, option) in [
         ("kind", "KIND"),
@@ -122,6 +116,7 @@ pub(super) fn read_events(given: &ArgMatches) -> Result<Startup, ConfigError> {
     let by_default = (!is_json && !given.contains_id("since")).then_some(100);
     Ok(Startup::Events(EventsArgs {
         node: login::read(given, "from")?,
+        folder: given.get_one("folder").cloned(),
         filters,
         count: given.get_one("count").copied().or(by_default),
         follows: given.get_flag("follow"),

@@ -133,7 +133,9 @@ impl Question for MeasureActivity {
         Ok(Measurement {
             node: NodeActivity {
                 node: node.id().0,
-                region: node.core.region().to_owned(),
+                region: (node.core.host())
+                    .map_or("local", |_| node.core.region())
+                    .to_owned(),
                 commands_per_s: rate(load.calls, seconds),
                 errors_per_s: rate(load.failed + load.rejected, seconds),
                 p50_us: load.percentile_us(50.0),

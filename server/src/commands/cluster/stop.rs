@@ -71,8 +71,8 @@ fn check(node: &Arc<Node>) -> Outcome {
     match status.find_node(status.node).map(|it| &it.needed_by) {
         Some(needed_by) if !needed_by.is_empty() && status.nodes.len() > 1 => {
             Err(CommandError::composed(format!(
-                "ERR Without node {}, {} would lack a majority. Nothing was done. Wait until the other \
-                 members are up and have caught up, or force it",
+                "ERR Without node {0}, {1} would lack a majority. Nothing was done. Wait until the other \
+                 members are up and have caught up, or use --force (CLUSTER STOP {0} FORCE)",
                 status.node,
                 list(needed_by)
             )))

@@ -61,9 +61,12 @@ impl Lines {
         self.field(&format!("{name}_human"), human(bytes));
     }
 
-    fn drop_values_with_colons(&mut self) {
-        let lines = self.0.split_inclusive('\n');
-        self.0 = lines.filter(|it| it.matches(':').count() < 2).collect();
+    fn escape_colons_in_values(&mut self) {
+        let escaped = |line: &str| match line.split_once(':') {
+            Some((name, value)) => format!("{name}:{}", value.replace(':', "\\x3a")),
+            None => line.to_owned(),
+        };
+        self.0 = self.0.split_inclusive('\n').map(escaped).collect();
     }
 
     /// Returns the text.
@@ -244,7 +247,7 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
         Vec::from_iter(sections.iter().map(|(section, may_walk)| {
             let mut part = section.begin(node, (port, covers_cluster), *may_walk);
             if is_plain {
-                part.lines.drop_values_with_colons();
+                part.lines.escape_colons_in_values();
             }
             part
         }))

@@ -22,6 +22,9 @@ use crate::node::all_nodes::{self, Question};
 
 /// Pause between two fetches.
 const FETCH_EVERY: Duration = Duration::from_millis(20);
+/// Time after which a new monitor is told of missing nodes. ioredis 5 fails if a line arrives together with
+/// the reply to MONITOR.
+const GREETING_DELAY: Duration = Duration::from_millis(250);
 /// Maximum size of the lines that wait for a fetch.
 const TAP_BYTES_MAX: usize = 4 << 20;
 /// Time without a fetch after which a tap ends.
@@ -132,6 +135,8 @@ struct Fetches {
     tapped: BTreeSet<u64>,
     /// What the monitors have last been told of the others.
     missing: Option<String>,
+    /// When new monitors are to be told of that.
+    greeting_at: Option<Instant>,
 }
 
 impl Fetches {
@@ -143,6 +148,7 @@ impl Fetches {
             },
             tapped: BTreeSet::new(),
             missing: None,
+            greeting_at: None,
         }
     }
 
@@ -170,8 +176,16 @@ impl Fetches {
     fn fetch(&mut self, node: &Node, has_newcomers: bool) -> Bytes {
         let answers = all_nodes::ask_others(node, &self.question);
         let (missing, mut notes) = (answers.missing.describe(node), Vec::new());
-        if missing != self.missing || has_newcomers && missing.is_some() {
+        if has_newcomers {
+            self.greeting_at
+                .get_or_insert_with(|| Instant::now() + GREETING_DELAY);
+        }
+        let greets = self.greeting_at.take_if(|at| *at <= Instant::now());
+        if self.greeting_at.is_none()
+            && (missing != self.missing || greets.is_some() && missing.is_some())
+        {
             notes.push(missing.clone().unwrap_or_else(|| "none".to_owned()));
+            self.missing = missing;
         }
         let mut lines = Vec::new();
         for (id, tapped) in &answers.given {
@@ -186,7 +200,6 @@ impl Fetches {
                 }
             }
         }
-        self.missing = missing;
         self.tapped = answers.given.keys().map(|id| id.0).collect();
         lines.sort_by_key(|line| line.split(' ').next());
         let mut text = lines.concat().into_bytes();

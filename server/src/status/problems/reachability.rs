@@ -14,7 +14,8 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
     if !refused.is_empty() {
         texts.push(format!(
             "The cluster secret of {} differs from that of node {witness}, so they refuse each \
-             other; complete the rotation, or give all nodes the same secret and restart them.",
+             other; complete the rotation, or give all nodes the same secret and restart them. Do not \
+             give it to a node with the data of a lost cluster that this one has replaced.",
             nodes_named(&refused),
         ));
     }

@@ -43,7 +43,7 @@ const CA_CERTIFICATE: &str = bailiwick_settings::tls::INIT_CA_FILE;
 const CA_KEY: &str = "ca.key";
 const PASSWORD: &str = init_folder::PASSWORD_FILE;
 const CLUSTER_SECRET: &str = "cluster.secret";
-const BACKUP_KEY: &str = "backup.key";
+const BACKUP_KEY: &str = init_folder::BACKUP_KEY_FILE;
 const CLUSTER_FILE: &str = "cluster.toml";
 const CONFIG_FILE: &str = "bailiwick.toml";
 const NODE_CERTIFICATE: &str = "node.crt";
@@ -90,7 +90,20 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
     let mut setup = Setup::new(ClusterRecord::of(&args.name, cluster));
     let nodes = setup.add(&cluster.nodes, |_| Ok(false))?;
     let mut credentials = match &cluster.credentials_from {
-        Some(folder) => read_credentials(&Setup::read(folder, &args.name)?, folder)?,
+        Some(folder) => {
+            ensure!(
+                Setup::exists_in(folder),
+                "--credentials-from: {} is not the folder of a cluster from bailiwick init",
+                folder.display()
+            );
+            let lost = Setup::read(folder, &args.name)?;
+            let hostname = &mut setup.cluster.hostname;
+            *hostname = hostname.take().or_else(|| lost.cluster.hostname.clone());
+            let mut credentials = read_credentials(&lost, folder)?;
+            credentials.password =
+                rotation::handed_out_password(folder).unwrap_or(credentials.password);
+            credentials
+        }
         None => Credentials {
             authority: CertificateAuthority::generate(&args.name)?,
             password: random_hex(16)?,

@@ -40,7 +40,10 @@ pub(super) fn after_add(setup: &Setup, nodes: &[NodeRecord], out: &Path) -> Stri
 }
 
 pub(super) fn after_renew(setup: &Setup, out: &Path, renewal: &Path) -> String {
-    let hosts = Vec::from_iter(setup.current_nodes().map(|it| it.host.as_str())).join(", ");
+    let hosts = setup.current_nodes().map(|it| it.host.as_str());
+    let mut hosts = Vec::from_iter(hosts.chain(setup.cluster.hostname.as_deref()));
+    hosts.dedup();
+    let hosts = hosts.join(", ");
     let records = shown(&out.join("records"));
     format!(
         "Wrote new certificates for {hosts} to {}.

@@ -12,15 +12,24 @@ mod secret;
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use bailiwick_runtime::Wait;
 use bailiwick_services::credentials::{CredentialsReply, NodeCredentials};
 use bailiwick_services::node_client::NodeClient;
 use bailiwick_settings::config::{Credential, RotateArgs, init_folder, replace_file};
 
+pub(super) use password::handed_out_password;
+
 use super::next_steps::shown;
 use super::records::Setup;
 use crate::Completion;
+
+/// A node that finds a new secret cuts its links, and with them the question. This is the time for all to
+/// be linked again, and the interval between questions.
+const RELINKING: Duration = Duration::from_secs(10);
+const ASK_AGAIN: Duration = Duration::from_millis(300);
 
 /// A cluster all of whose nodes have answered, and its folder.
 struct Rotation<'a> {
@@ -42,7 +51,11 @@ pub fn rotate(args: &RotateArgs) -> Result<Completion> {
         client: NodeClient::log_in(&login)?,
         nodes: Vec::new(),
     };
-    rotation.ask_nodes().context("no step was taken")?;
+    let patience = match args.credential {
+        Credential::Secret => RELINKING,
+        _ => Duration::ZERO,
+    };
+    rotation.ask_nodes(patience).context("no step was taken")?;
     let text = match &args.credential {
         Credential::Secret => secret::step(&rotation)?,
         Credential::Password => password::step(&mut rotation)?,
@@ -56,8 +69,14 @@ pub fn rotate(args: &RotateArgs) -> Result<Completion> {
 }
 
 impl Rotation<'_> {
-    fn ask_nodes(&mut self) -> Result<()> {
-        let reply: CredentialsReply = self.client.expect_json(&[b"CLUSTER", b"CREDENTIALS"])?;
+    fn ask_nodes(&mut self, patience: Duration) -> Result<()> {
+        let wait = Wait::at_most(patience).every(ASK_AGAIN);
+        let reply = loop {
+            let reply: CredentialsReply = self.client.expect_json(&[b"CLUSTER", b"CREDENTIALS"])?;
+            if reply.missing.is_none() || !wait.again() {
+                break reply;
+            }
+        };
         if let Some(missing) = reply.missing {
             bail!(
                 "a rotation needs every node, but some are missing ({missing}). Start or upgrade them, \

@@ -2,6 +2,9 @@
 //!
 //! *Invariant: the file `password` has one that all nodes accept,* so this tool can always log in.
 
+use std::path::Path;
+use std::time::Duration;
+
 use anyhow::Result;
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_services::credentials::digest;
@@ -16,6 +19,12 @@ const NEW_PASSWORD: &str = "password.new";
 const OLD_PASSWORD: &str = "password.old";
 
 const WAIT: &str = "See bailiwick status";
+
+/// The new password of an unfinished rotation, if applications were to get it.
+pub(crate) fn handed_out_password(folder: &Path) -> Option<String> {
+    let new = read(folder, NEW_PASSWORD).ok()?.trim().to_owned();
+    read(folder, URL).ok()?.contains(&new).then_some(new)
+}
 
 pub(super) fn step(rotation: &mut Rotation<'_>) -> Result<String> {
     let current = read(rotation.folder, PASSWORD)?.trim().to_owned();
@@ -74,9 +83,18 @@ fn remove(rotation: &mut Rotation<'_>, old: &str, new: &str) -> Result<String> {
     }
     rotation.remove(NEW_PASSWORD)?;
     rotation.remove(OLD_PASSWORD)?;
+    let counts = rotation.nodes.iter().map(|it| it.passwords.len());
+    let others = match counts.max() {
+        Some(count @ 2..) => format!(
+            "Warning: the default user has {count} passwords, so another one still works. To keep only \
+             the new one: ACL SETUSER default resetpass #{}\n",
+            digest(new.as_bytes())
+        ),
+        _ => String::new(),
+    };
     Ok(format!(
         "The rotation is complete: all nodes refuse the old password. Clients disconnected: {killed}.\n\
-         The nodes keep the new password with their data, where it overrides requirepass in {CONFIG_FILE}.\n"
+         The nodes keep the new password with their data, where it overrides requirepass in {CONFIG_FILE}.\n{others}"
     ))
 }
 
@@ -84,7 +102,7 @@ fn remove(rotation: &mut Rotation<'_>, old: &str, new: &str) -> Result<String> {
 fn change_default_user(rotation: &mut Rotation<'_>, rule: &str) -> Result<()> {
     let words = ["ACL", "SETUSER", "default", rule].map(str::as_bytes);
     rotation.client.expect_ok("ACL SETUSER", &words)?;
-    rotation.ask_nodes()
+    rotation.ask_nodes(Duration::ZERO)
 }
 
 fn check_accepted(rotation: &Rotation<'_>, new: &str) -> Result<()> {
