@@ -5,6 +5,7 @@ mod handshakes;
 mod libraries;
 mod sentinel_view;
 mod standalone_view;
+mod unified_view;
 
 use std::net::SocketAddr;
 

@@ -2,6 +2,7 @@
 
 mod files;
 mod ipv6;
+mod operating;
 mod protection;
 mod running;
 
