@@ -111,8 +111,7 @@ fn divide<'a>(words: &[&'a [u8]]) -> (Vec<&'a [u8]>, Vec<&'a [u8]>) {
 /// Adds to the error of a group that cannot be reached what works without it.
 fn with_way_out(error: CommandError) -> CommandError {
     let text = error.to_string();
-    let code = ErrorCode::of(&text);
-    match code == ErrorCode::Uncertain || code.retry() == ErrorRetry::Soon {
+    match ErrorCode::of(&text).retry() == ErrorRetry::Soon {
         true => CommandError::composed(format!(
             "{text}. After ROUTE SCOPE NODE, CONFIG SET changes this node alone"
         )),

@@ -41,7 +41,7 @@ pub(crate) struct SampleKeys {
 
 /// The sample of a group.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct GroupSample {
+pub(crate) struct GroupKeySample {
     group: u32,
     keys: Vec<SampledKey>,
     total_keys: u64,
@@ -82,7 +82,7 @@ pub(crate) struct PatternUsage {
 
 impl Question for SampleKeys {
     const NAME: &str = "sample-keys";
-    type Answer = Vec<GroupSample>;
+    type Answer = Vec<GroupKeySample>;
 
     fn answer(&self, node: &Arc<Node>) -> Result<Self::Answer, CommandError> {
         let groups = node.core.group_replicas.all().clone();
@@ -96,7 +96,7 @@ impl Question for SampleKeys {
 }
 
 /// `None` while a long script holds the group.
-fn sample(group: &Group, wanted: usize) -> Option<GroupSample> {
+fn sample(group: &Group, wanted: usize) -> Option<GroupKeySample> {
     let state = group.glance()?;
     let lens = Vec::from_iter((0..state.keyspace.databases()).map(|it| state.keyspace.len_of(it)));
     let (total_keys, total_bytes) = (lens.iter().sum::<usize>(), state.keyspace.memory_bytes());
@@ -126,7 +126,7 @@ fn sample(group: &Group, wanted: usize) -> Option<GroupSample> {
         let weight = len as f32 / (keys.len() - first).max(1) as f32;
         keys[first..].iter_mut().for_each(|it| it.weight = weight);
     }
-    Some(GroupSample {
+    Some(GroupKeySample {
         group: group.id().0,
         keys,
         total_keys: total_keys as u64,

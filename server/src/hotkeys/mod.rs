@@ -5,7 +5,7 @@
 //! count these, and they report (`node::diagnostics`).
 //!
 //! In a *shared* tracking, all nodes count, and their figures are added up. Each command then counts
-//! only on the nodes that have a [`Part`] of their own in it.
+//! only on the nodes that have a [`RequestRole`] in it.
 //!
 //! While nothing is counted, callers only check [`Hotkeys::is_on`], once for a batch of requests.
 
@@ -27,7 +27,7 @@ use bailiwick_state_machine::commands::CommandRef;
 use parking_lot::Mutex;
 
 pub use figures::TrackingFigures;
-pub use sample::BusyKeys;
+pub use sample::BusiestKeys;
 pub use tracking::{CpuMillis, HotkeysOptions};
 pub use usage::{ReadReport, Usage};
 
@@ -44,7 +44,7 @@ const REPORTED_KEYS: usize = 128;
 
 /// What a node has to do with a command that it counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum RequestRole {
     /// The client is connected to it.
     Gateway,
     /// It has run the command for a gateway that cannot time it.
@@ -128,7 +128,7 @@ impl Hotkeys {
         (command, args): (CommandRef, Args<'_>),
         usage: Usage,
         read_in: Option<GroupId>,
-        part: Part,
+        part: RequestRole,
     ) {
         let keys: Vec<_> = command
             .keys
@@ -145,7 +145,7 @@ impl Hotkeys {
                     order.rankings.add(&keys, usage);
                 }
             }
-            if part == Part::Gateway {
+            if part == RequestRole::Gateway {
                 state.samples.values_mut().for_each(|it| it.add(&keys));
             }
             if let Some(tracking) = state.active() {
@@ -204,7 +204,7 @@ impl Hotkeys {
     }
 
     /// Counts the requests of this node's clients by key while `wait` runs, apart from any tracking.
-    pub fn sample(&self, wait: impl FnOnce()) -> BusyKeys {
+    pub fn sample(&self, wait: impl FnOnce()) -> BusiestKeys {
         let (id, began) = (fastrand::u64(..), Instant::now());
         self.with_state(|state, _| state.samples.insert(id, KeySample::default()));
         wait();

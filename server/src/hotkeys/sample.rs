@@ -17,7 +17,7 @@ pub(super) struct KeySample {
 
 /// Requests per second.
 #[derive(Default, Serialize, Deserialize)]
-pub struct BusyKeys {
+pub struct BusiestKeys {
     pub keys: Ranking,
     /// By the beginnings of keys, up to the first colon or slash behind their first byte.
     pub prefixes: Ranking,
@@ -33,20 +33,20 @@ impl KeySample {
     }
 
     /// Keys that were seen only once say nothing about their rates, and are left out.
-    pub(super) fn rates(self, duration: Duration) -> BusyKeys {
+    pub(super) fn rates(self, duration: Duration) -> BusiestKeys {
         let rates = |counts: TopKeys, least| {
             let counts = counts.top(REPORTED).into_iter().filter(|it| it.1 >= least);
             let rate = |count: u64| (count as f64 / duration.as_secs_f64()).round() as u64;
             counts.map(|(key, count)| (key, rate(count))).collect()
         };
-        BusyKeys {
+        BusiestKeys {
             keys: rates(self.keys, 2),
             prefixes: rates(self.prefixes, 1),
         }
     }
 }
 
-impl BusyKeys {
+impl BusiestKeys {
     /// Adds the rates of another node.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {

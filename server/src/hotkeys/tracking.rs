@@ -8,7 +8,7 @@ use bailiwick_settings::clock::now_ms;
 use serde::{Deserialize, Serialize};
 
 use super::usage::{KeyRankings, ReadReport, Usage};
-use super::{Part, TrackingFigures};
+use super::{RequestRole, TrackingFigures};
 
 /// Number of keys in the figures of one node. A key that is first in their sum need not be first on any.
 const FIGURES_KEYS: usize = 256;
@@ -90,10 +90,10 @@ impl KeyTracking {
     }
 
     /// Counts a command with these keys, of which there is at least one.
-    pub(super) fn count(&mut self, keys: &[&[u8]], mut usage: Usage, part: Part) {
+    pub(super) fn count(&mut self, keys: &[&[u8]], mut usage: Usage, part: RequestRole) {
         match part {
-            Part::Executor if self.options.is_shared => usage.bytes = 0,
-            Part::Replica if self.options.is_shared => return,
+            RequestRole::Executor if self.options.is_shared => usage.bytes = 0,
+            RequestRole::Replica if self.options.is_shared => return,
             _ => {}
         }
         self.all += usage;

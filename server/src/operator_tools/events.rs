@@ -13,7 +13,7 @@ use crate::node::events::Event;
 use crate::status::text::printable;
 use crate::status_command::escaped;
 
-const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+const ASK_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) fn run(args: &EventsArgs) -> Result<Completion, ToolError> {
     let mut node = NodeClient::open(&args.node, REPLY_TIMEOUT)?;
@@ -29,13 +29,13 @@ pub(super) fn run(args: &EventsArgs) -> Result<Completion, ToolError> {
         remark(&format!("missing: {missing}"));
     }
     match args.follows {
-        true => follow(args, node, first),
+        true => print_new(args, node, first),
         false => Ok(completion(first.missing.as_ref())),
     }
 }
 
 /// The cursor has a position for each node, so no event is lost or repeated when another node is asked.
-fn follow(
+fn print_new(
     args: &EventsArgs,
     node: NodeClient,
     first: EventsReply,
@@ -52,7 +52,7 @@ fn follow(
         };
         NodeClient::open(&login, REPLY_TIMEOUT)
     };
-    while wait::pause(FOLLOW_EVERY) {
+    while wait::pause(ASK_EVERY) {
         let opened = node.take().map_or_else(reconnect, Ok);
         let asked = opened.and_then(|mut it| Ok((ask(&mut it, args, &cursor, None)?, it)));
         let now_missing = match asked {

@@ -6,8 +6,9 @@ use bailiwick_directory::text_file;
 
 use super::login::with_port;
 use super::{NodeLogin, TlsArgs};
-use crate::tls::INIT_CA_FILE;
 
+/// The file with the certificate of the cluster's authority.
+pub const CA_FILE: &str = "ca.crt";
 /// The file with the password of the default user.
 pub const PASSWORD_FILE: &str = "password";
 
@@ -58,7 +59,7 @@ pub fn login(folder: &Path) -> Result<NodeLogin, String> {
         user: None,
         password: password.map(|it| it.trim().into()),
         tls: Some(TlsArgs {
-            ca_cert_file: Some(folder.join(INIT_CA_FILE)),
+            ca_cert_file: Some(folder.join(CA_FILE)),
             ..TlsArgs::default()
         }),
     })

@@ -11,15 +11,14 @@ use super::authorities::Authorities;
 use super::certificate::CertificateFields;
 use super::files;
 use crate::config::TlsSettings;
+use crate::config::init_folder::CA_FILE;
 
-/// The name of its file.
-pub const INIT_CA_FILE: &str = "ca.crt";
 /// The organization in its subject, by which it is told from an operator's own file of that name.
 pub const INIT_CA_ORGANIZATION: &str = "Bailiwick certificate authority";
 
 /// Returns where it would be.
 pub(super) fn path(settings: &TlsSettings) -> PathBuf {
-    Path::new(&settings.cert_file).with_file_name(INIT_CA_FILE)
+    Path::new(&settings.cert_file).with_file_name(CA_FILE)
 }
 
 /// Returns all authorities in its file; `None` if it is not there.

@@ -37,7 +37,7 @@ use rustls::{CertificateError, ServerConfig};
 use certificate::{CertificateFields, Purpose};
 pub use certificate::{common_name, first_certificate, validity_for_key};
 pub use expiry::CertificateExpiry;
-pub use init_authority::{INIT_CA_FILE, INIT_CA_ORGANIZATION};
+pub use init_authority::INIT_CA_ORGANIZATION;
 pub use record_budget::RecordBudget;
 pub use refusal::PlainText;
 use sessions::Sessions;

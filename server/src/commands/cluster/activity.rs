@@ -15,7 +15,7 @@ use bailiwick_state_machine::commands::{self, CommandError};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::{NodeContext, NodeOutcome};
-use crate::hotkeys::BusyKeys;
+use crate::hotkeys::BusiestKeys;
 use crate::node::Node;
 use crate::node::all_nodes::{Answers, Question};
 use crate::node::stats::CommandTotals;
@@ -43,7 +43,7 @@ pub(crate) struct Measurement {
     seconds: f64,
     commands: BTreeMap<String, CommandTotals>,
     clients: Vec<ClientActivity>,
-    keys: BusyKeys,
+    keys: BusiestKeys,
 }
 
 /// The reply of `CLUSTER ACTIVITY`. Each ranking has the busiest first.
@@ -210,7 +210,7 @@ fn summarize(answers: Answers<Measurement>, missing: Option<String>) -> Activity
         ..Activity::default()
     };
     let (mut keys, mut commands) = (
-        BusyKeys::default(),
+        BusiestKeys::default(),
         BTreeMap::<_, (u64, CommandTotals)>::new(),
     );
     for measured in answers.given.into_values() {

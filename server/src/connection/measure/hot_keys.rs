@@ -9,7 +9,7 @@ use bailiwick_state_machine::state::as_sent;
 
 use super::meter::item_replies;
 use crate::connection::caller::Caller;
-use crate::hotkeys::{Part, Usage};
+use crate::hotkeys::{RequestRole, Usage};
 
 /// Counts a command, if keys are counted. `read_in` is its group, if it ran here without the log.
 #[inline]
@@ -26,7 +26,7 @@ pub(crate) fn count_keys(
         && caller.node.rule_against(args.iter().skip(1)).is_none()
     {
         let usage = Usage::of(args, nanos, reply_bytes);
-        hotkeys.count((command, args), usage, read_in, Part::Gateway);
+        hotkeys.count((command, args), usage, read_in, RequestRole::Gateway);
     }
 }
 

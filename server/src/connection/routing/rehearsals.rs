@@ -20,10 +20,10 @@ const LONGEST_ANSWER: Duration = Duration::from_millis(50);
 /// The node as the thread of a slow rehearsal sees it. The connection's thread sends its reads.
 struct WaitingGroups {
     node: Arc<Node>,
-    questions: mpsc::UnboundedSender<Question>,
+    questions: mpsc::UnboundedSender<RehearsalQuestion>,
 }
 
-struct Question {
+struct RehearsalQuestion {
     group: GroupId,
     words: RequestBuf,
     reply: oneshot::Sender<Vec<u8>>,
@@ -50,7 +50,7 @@ pub(super) async fn run_slow(
 }
 
 /// Answers a run's questions until one fails. The run then leaves the others to its next round.
-async fn answer(groups: &NodeGroups, mut asked: mpsc::UnboundedReceiver<Question>) {
+async fn answer(groups: &NodeGroups, mut asked: mpsc::UnboundedReceiver<RehearsalQuestion>) {
     while let Some(question) = asked.recv().await
         && !groups.is_late()
         && !groups.seems_lost(question.group)
@@ -73,7 +73,7 @@ impl LocalGroups for WaitingGroups {
     fn ask(&self, group: GroupId, words: &RequestBuf) -> Option<Vec<u8>> {
         let (words, (reply, answered)) = (RequestBuf::of(words.get(0).iter()), oneshot::channel());
         self.questions
-            .send(Question {
+            .send(RehearsalQuestion {
                 group,
                 words,
                 reply,

@@ -20,7 +20,7 @@ use bailiwick_runtime::{threads, wait};
 use bailiwick_state_machine::state::{PROXIED, TimedCommand};
 
 use super::Node;
-use crate::hotkeys::{Part, Usage};
+use crate::hotkeys::{RequestRole, Usage};
 use crate::slowlog::SlowClient;
 use message::DiagnosticMessage;
 
@@ -63,12 +63,12 @@ impl Node {
 
     /// Members time the commands of their own clients. Those of other nodes count where they are read,
     /// or on the leader.
-    fn part_in(&self, batch: BatchName) -> Part {
+    fn part_in(&self, batch: BatchName) -> RequestRole {
         let group = self.core.group_replicas.get(batch.group);
         let leads = group.is_some_and(|it| it.standing().leads());
         match batch.reads || leads && batch.origin.0 & PROXIED != 0 {
-            true => Part::Executor,
-            false => Part::Replica,
+            true => RequestRole::Executor,
+            false => RequestRole::Replica,
         }
     }
 

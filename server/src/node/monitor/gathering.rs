@@ -55,7 +55,7 @@ pub(crate) struct FetchLines {
 
 /// Exists as long as a thread fetches lines.
 #[derive(Default)]
-pub(super) struct Gatherer {
+pub(super) struct LineGatherer {
     /// One for each new monitor; dropped after the next fetch.
     newcomers: Vec<oneshot::Sender<()>>,
 }

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use crate::clients::Client;
 use crate::pubsub::limit_of;
 pub(crate) use gathering::FetchLines;
-use gathering::{Gatherer, Tap};
+use gathering::{LineGatherer, Tap};
 
 /// The clients that monitor.
 #[derive(Default)]
@@ -35,7 +35,7 @@ struct MonitorsState {
     monitors: Vec<Monitor>,
     /// By the numbers of the nodes that fetch the lines.
     taps: BTreeMap<u64, Tap>,
-    gatherer: Option<Gatherer>,
+    gatherer: Option<LineGatherer>,
 }
 
 struct Monitor {

@@ -16,7 +16,7 @@ use bailiwick_keyspace::Entry;
 use super::{State, as_sent};
 use crate::author::UserNames;
 use crate::commands::key_change::{ChangeKind, KeyChange, KeyChanges, class};
-use crate::commands::{CommandRef, CrossGroupStep, Flag, StringRef};
+use crate::commands::{CommandRef, CrossGroupStep, Flag, ScriptCall, StringRef};
 use crate::waiters::WaiterId;
 
 /// Number of the arguments of a command that are kept.
@@ -203,8 +203,7 @@ impl KeyHistory {
     fn users_across(&self, state: &State, command: CommandRef) -> UserNames {
         let unknown = UserNames::default();
         let holder = self.holder.as_ref().map(|it| &it.1);
-        let has_own_writes =
-            command.name == CALLS || CrossGroupStep::of(&command) == Some(CrossGroupStep::Decide);
+        let has_own_writes = CrossGroupStep::writes_at_once(&command);
         let served = self.waiters.iter().filter(|it| !is_waiting(state, *it.0));
         let mut all = Vec::from_iter(
             holder
@@ -221,7 +220,9 @@ impl KeyHistory {
 
     fn command(&self, command: CommandRef, args: Args<'_>) -> ChangeCause {
         let name = command.full_name().trim_start_matches('_').to_uppercase();
-        let has_named_script = command.runs_script() && !matches!(&*name, "EVAL" | "EVAL_RO");
+        let has_named_script = command
+            .script_call()
+            .is_some_and(|it| it != ScriptCall::Text);
         let count = match self.keeps_values {
             true => KEPT_ARGS,
             false => usize::from(has_named_script),
@@ -277,9 +278,6 @@ impl KeyHistory {
     }
 }
 
-/// The command with which a shard logs its part of a script.
-const CALLS: &str = "_calls";
-
 /// A record about the key.
 struct KeyEvent {
     database: usize,
@@ -315,7 +313,7 @@ fn beginning_of_string(entry: &Entry) -> Option<Vec<u8>> {
 }
 
 fn is_across(command: CommandRef) -> bool {
-    command.name == CALLS || CrossGroupStep::of(&command).is_some()
+    CrossGroupStep::writes_at_once(&command) || CrossGroupStep::of(&command).is_some()
 }
 
 fn is_waiting(state: &State, id: WaiterId) -> bool {

@@ -39,7 +39,7 @@ use new_files::NewFiles;
 use records::{ClusterRecord, NodeRecord, Setup};
 pub use rotation::rotate;
 
-const CA_CERTIFICATE: &str = bailiwick_settings::tls::INIT_CA_FILE;
+const CA_CERTIFICATE: &str = init_folder::CA_FILE;
 const CA_KEY: &str = "ca.key";
 const PASSWORD: &str = init_folder::PASSWORD_FILE;
 const CLUSTER_SECRET: &str = "cluster.secret";

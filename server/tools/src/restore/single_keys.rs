@@ -231,7 +231,7 @@ impl<'a> KeySender<'a> {
             let error = self
                 .client
                 .refused(&format!("key {}", shown_key(&sent.key)), &reply);
-            if reply.starts_with("BUSYKEY") {
+            if ErrorCode::of(&reply) == ErrorCode::BusyKey {
                 self.kept += 1;
             } else if ErrorCode::of(&reply).retry() == ErrorRetry::Soon {
                 self.batch.push(sent);

@@ -243,6 +243,12 @@ pub enum CrossGroupStep {
 }
 
 impl CrossGroupStep {
+    /// Whether a command of a commit makes the writes of its own requests at once, without locks.
+    #[must_use]
+    pub fn writes_at_once(command: &Command) -> bool {
+        command.name == "_calls" || Self::of(command) == Some(Self::Decide)
+    }
+
     /// `None` for other commands.
     #[must_use]
     pub fn of(command: &Command) -> Option<Self> {
