@@ -156,16 +156,20 @@ fn measure(shared: &Shared, region: &str, addresses: &[SocketAddr]) {
 }
 
 fn cost_of(prefix: &[u8], connection: &mut Option<RedisClient>, addresses: &[SocketAddr]) -> Cost {
-    if connection.is_none() {
-        let mut opened = RedisClient::connect(addresses, ANSWER_TIMEOUT).ok();
-        let naming = ["CLIENT", "SETNAME", PROBE_CLIENT].map(str::as_bytes);
-        *connection = opened.take_if(|it| time(it, &naming).is_ok());
+    let is_new = connection.is_none();
+    if is_new {
+        *connection = RedisClient::connect(addresses, ANSWER_TIMEOUT).ok();
     }
     let Some(open) = connection.as_mut() else {
         return Cost::Failed("no node".to_owned());
     };
     let key = [prefix, KEY].concat();
-    let costs = time(open, &[b"SET", &key, b"v", b"EX", KEY_STAYS])
+    let named = match is_new {
+        true => time(open, &[b"CLIENT", b"SETNAME", PROBE_CLIENT.as_bytes()]).map(drop),
+        false => Ok(()),
+    };
+    let costs = named
+        .and_then(|()| time(open, &[b"SET", &key, b"v", b"EX", KEY_STAYS]))
         .and_then(|set| Ok((set, time(open, &[b"GET", &key])?)));
     match costs {
         Ok((set, get)) => Cost::Took { get, set },

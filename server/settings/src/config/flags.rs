@@ -25,11 +25,10 @@ Usage: bailiwick [--SETTING VALUE]...    Start a node
        bailiwick COMMAND [--help]
 
 Commands:
-  init              Write the files for a secure, replicated cluster
+  init, rotate      Write the files for a secure cluster; replace credentials
   demo              Try a cluster on this machine
   status            Show the health of a cluster, and review its setup
-  events, top       Show what has happened; show what keeps the nodes busy
-  stop, rotate      Stop a node safely; replace the secret, password or certificates
+  events, top, stop Show what has happened, or the load; stop a node safely
   backup, restore   Check or take a backup; restore a point in time
   import, export    Load or write an RDB file
   follow, compare   Replicate from Redis; compare the data with it
