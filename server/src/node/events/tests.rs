@@ -25,7 +25,9 @@ fn login_from(host: usize) -> Event {
 fn a_day_of_refused_logins_is_counted_and_displaces_no_command() {
     let directory = tempfile::tempdir().unwrap();
     let record = record_in(directory.path());
-    record.record(Event::new(EventKind::Command, "CONFIG REWRITE"));
+    // Without a writer until the end, the size of the file does not depend on when that runs.
+    let command = Event::new(EventKind::Command, "CONFIG REWRITE");
+    record.state.lock().offer(command);
     for minute in 0..1440 {
         let mut state = record.state.lock();
         let before = state.last_sequence;
