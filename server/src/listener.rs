@@ -189,7 +189,7 @@ impl Listeners {
             };
             port = address.port();
             for sockets in &mut self.by_thread {
-                let socket = listen(address, backlog, true).map_err(failed)?;
+                let socket = listen(address, backlog).map_err(failed)?;
                 sockets.push(listener(socket));
             }
             addresses.push(address);
@@ -240,25 +240,32 @@ pub fn remove_socket(path: &Path) -> io::Result<()> {
 
 /// Checks that the address is free, and returns it with the actual port in place of 0. Sockets that
 /// share a port would otherwise hide that another server listens there.
+///
+/// It does not listen: a client that connected meanwhile would be reset when the socket is closed.
 fn probe(address: SocketAddr) -> io::Result<SocketAddr> {
-    listen(address, 1, false)?.local_addr()
+    StdListener::from(bound(address, false)?).local_addr()
 }
 
-fn listen(address: SocketAddr, backlog: u32, shared: bool) -> io::Result<StdListener> {
+fn listen(address: SocketAddr, backlog: u32) -> io::Result<StdListener> {
+    let socket = bound(address, true)?;
+    socket.listen(backlog.min(i32::MAX as u32) as i32)?;
+    Ok(socket.into())
+}
+
+fn bound(address: SocketAddr, is_shared: bool) -> io::Result<Socket> {
     let socket = Socket::new(
         Domain::for_address(address),
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
     socket.set_reuse_address(true)?;
-    socket.set_reuse_port(shared)?;
+    socket.set_reuse_port(is_shared)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    socket.listen(backlog.min(i32::MAX as u32) as i32)?;
-    Ok(socket.into())
+    Ok(socket)
 }
 
 /// Starts what the connections of a thread need; returns the tasks that accept them.
@@ -385,5 +392,36 @@ fn set_options(stream: &TcpStream, keepalive_s: u32) {
             .with_interval(interval)
             .with_retries(3);
         let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpStream};
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_probe_finds_a_server_that_shares_its_port() {
+        let server = listen((Ipv4Addr::LOCALHOST, 0).into(), 1).unwrap();
+        let error = probe(server.local_addr().unwrap()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
+    }
+
+    #[test]
+    fn a_probe_lets_no_client_in() {
+        // This keeps the port from other tests and from outgoing connections, but not from a probe.
+        let held = bound((Ipv4Addr::LOCALHOST, 0).into(), false).unwrap();
+        let held = StdListener::from(held);
+        let address = held.local_addr().unwrap();
+        thread::scope(|scope| {
+            let probes = scope.spawn(|| (0..20_000).try_for_each(|_| probe(address).map(drop)));
+            while !probes.is_finished() {
+                let error = TcpStream::connect(address).unwrap_err();
+                assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+            }
+            probes.join().unwrap().unwrap();
+        });
     }
 }
