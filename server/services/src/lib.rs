@@ -14,3 +14,4 @@ pub mod follow;
 pub mod node_client;
 pub mod rdb_input;
 pub mod redis_client;
+pub mod words;

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use bailiwick_frame::{Args, ReplyRef};
+use bailiwick_frame::ReplyRef;
 use bailiwick_services::backup::undo_moment;
-use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, NodeCommand, is_option};
+use bailiwick_services::words::shown_word;
+use bailiwick_state_machine::commands::{CommandError, Flag, NodeCommand, is_option};
 
 use super::{Flow, NodeContext, NodeOutcome, Pending};
-use crate::node::audit::spelled;
+use crate::node::audit::{UNKNOWN_USER, spelled};
 use crate::node::events::{Event, EventKind, EventRecord};
 use crate::node::redact;
 
@@ -77,7 +78,7 @@ pub(super) fn record(
     handler: fn(NodeCommand, &mut NodeContext<'_>) -> NodeOutcome,
 ) -> NodeOutcome {
     let (command, start) = (context.command, context.out.len());
-    let text = text_of(which, command, context.args);
+    let text = text_of(which, context);
     let takes_secrets = matches!(
         which,
         NodeCommand::AclSetuser
@@ -123,7 +124,7 @@ impl AuditedCommand {
                 self.event.text = text;
                 error.split(' ').take(1).collect()
             }
-            (Some(error), None, _) => error,
+            (Some(error), None, _) => without_logins(&error),
             (None, _, Some(ReplyRef::Integer(number))) => number.to_string(),
             (None, ..) => "OK".to_owned(),
         };
@@ -131,39 +132,46 @@ impl AuditedCommand {
     }
 }
 
-fn text_of(which: NodeCommand, command: CommandRef, args: Args<'_>) -> String {
+fn text_of(which: NodeCommand, context: &NodeContext<'_>) -> String {
+    let (command, args) = (context.command, context.args);
     let mut words = vec![spelled(&command.full_name())];
     let first = 1 + usize::from(!command.parent.is_empty());
-    let mut show =
-        |args: Args<'_>| words.extend(args.iter().skip(first).take(SHOWN_ARGS).map(shown));
+    let own = args.iter().skip(first).take(SHOWN_ARGS);
     match which {
         // Its further arguments may be keys and values.
         NodeCommand::Debug => words.extend(args.get(1).map(shown)),
         // The slow log hides all rules, but here they are what matters.
-        NodeCommand::AclSetuser => {
-            let rules = args.iter().skip(first).take(SHOWN_ARGS);
-            words.extend(rules.map(|rule| match rule.first() {
-                Some(sign @ (b'>' | b'<' | b'#' | b'!')) => format!("{}(redacted)", *sign as char),
-                _ => shown(rule),
-            }));
-        }
-        _ => redact::with_shown(&command, args, &mut show),
+        NodeCommand::AclSetuser => words.extend(own.map(|rule| match rule.first() {
+            Some(sign @ (b'>' | b'<' | b'#' | b'!')) => format!("{}(redacted)", *sign as char),
+            _ => shown(rule),
+        })),
+        NodeCommand::AclDeluser => words.extend(own.map(|name| {
+            let user = context.node.users.get(&String::from_utf8_lossy(name));
+            user.map_or_else(|| UNKNOWN_USER.to_owned(), |_| shown(name))
+        })),
+        _ => redact::with_shown(&command, args, |args| {
+            words.extend(args.iter().skip(first).take(SHOWN_ARGS).map(shown));
+        }),
     }
     words.extend((args.len() > first + SHOWN_ARGS).then(|| "...".to_owned()));
     words.join(" ")
 }
 
-/// Quotes an argument if it is empty, or has anything but visible characters.
+/// Returns the beginning of an argument.
 fn shown(arg: &[u8]) -> String {
+    // The login goes first, since the cut could take its `@`.
+    let text = str::from_utf8(arg).map(without_logins);
+    let arg = text.as_ref().map_or(arg, String::as_bytes);
     let more = if arg.len() > SHOWN_BYTES { "..." } else { "" };
-    let arg = &arg[..arg.len().min(SHOWN_BYTES)];
-    match str::from_utf8(arg).map(|text| (text, format!("{text:?}"))) {
-        Ok((text, quoted))
-            if quoted.len() == text.len() + 2 && !text.is_empty() && !text.contains(' ') =>
-        {
-            format!("{text}{more}")
-        }
-        Ok((_, quoted)) => quoted + more,
-        Err(_) => format!("\"{}\"{more}", arg.escape_ascii()),
-    }
+    shown_word(&arg[..arg.len().min(SHOWN_BYTES)]) + more
+}
+
+/// Hides the user and password of URLs, which people paste wherever an address is asked for.
+fn without_logins(text: &str) -> String {
+    // A password that nobody has escaped may have any character, so this takes the last `@`.
+    let parts = text.split_once("://").and_then(|(scheme, rest)| {
+        let (_login, host) = rest.rsplit_once('@')?;
+        Some(format!("{scheme}://(redacted)@{host}"))
+    });
+    parts.unwrap_or_else(|| text.to_owned())
 }

@@ -11,6 +11,9 @@ use super::Node;
 use super::events::{Event, EventKind};
 use crate::clients::Client;
 
+/// What events show for a name that no user has, since it may be a password.
+pub(crate) const UNKNOWN_USER: &str = "(unknown)";
+
 impl Node {
     /// Logs who is about to run a command, and the moment that a restore needs to undo it, which it
     /// also returns.
@@ -64,10 +67,9 @@ impl Node {
             Reason::Channel => (EventKind::Denial, format!("{means} on a channel")),
         };
         let mut event = Event::of_client(kind, client, text);
-        // A name that no user has may be a password.
         event.user = match self.users.get(&entry.username) {
             Some(_) => entry.username.clone(),
-            None => "(unknown)".to_owned(),
+            None => UNKNOWN_USER.to_owned(),
         };
         if matches!(entry.reason, Reason::Key | Reason::Channel) {
             event.set_key(&entry.object);

@@ -12,6 +12,7 @@ use bailiwick_backup::retention::RetentionHold;
 use bailiwick_backup::{Error as BackupError, Repository};
 use bailiwick_runtime::Wait;
 use bailiwick_services::node_client::NodeClient;
+use bailiwick_services::words::shown_word;
 use bailiwick_settings::clock::now_ms;
 use bailiwick_settings::config::HistoryArgs;
 use bailiwick_state_machine::state::{ChangeCause, PastChange};
@@ -130,7 +131,10 @@ impl ChangeLine {
     fn new(change: PastChange, time: String, restore_at: String) -> Self {
         let command = match &change.cause {
             ChangeCause::Command(words) => {
-                Vec::from_iter(words.iter().map(|it| shown(it))).join(" ")
+                let mut words = Vec::from_iter(words.iter().map(|it| shown_word(it)));
+                // The table names a subcommand `XGROUP|CREATE`.
+                words[0] = words[0].replace('|', " ");
+                words.join(" ")
             }
             ChangeCause::Transaction => "EXEC".to_owned(),
             ChangeCause::AcrossGroups => "(across groups)".to_owned(),
@@ -139,8 +143,8 @@ impl ChangeLine {
         Self {
             time,
             database: change.database,
-            users: change.users.iter().map(shown).collect(),
-            value: change.value.as_deref().map(shown),
+            users: change.users.iter().map(shown_word).collect(),
+            value: change.value.as_deref().map(shown_word),
             events: change.events,
             command,
             restore_at,
@@ -153,18 +157,5 @@ impl ChangeLine {
         line.extend((!self.users.is_empty()).then(|| format!("  by {}", self.users.join(" or "))));
         line.extend(self.value.as_ref().map(|it| format!("  -> {it}")));
         line + "\n"
-    }
-}
-
-/// Quotes a word if it is empty, or has anything but visible characters.
-fn shown(word: &[u8]) -> String {
-    match str::from_utf8(word).map(|text| (text, format!("{text:?}"))) {
-        Ok((text, quoted))
-            if quoted.len() > text.len() + 2 || text.contains(' ') || text.is_empty() =>
-        {
-            quoted
-        }
-        Ok((text, _)) => text.to_owned(),
-        Err(_) => format!("\"{}\"", word.escape_ascii()),
     }
 }

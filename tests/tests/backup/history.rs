@@ -147,11 +147,12 @@ fn check_many_changes(site: &Site) {
     site.await_backup();
     let users = site.history("{a}n").into_iter().map(|[.., user]| user);
     assert_eq!(Vec::from_iter(users), ["bob"; 20]);
-    let events = site.history("{a}s").into_iter().map(|[event, ..]| event);
-    assert_eq!(
-        Vec::from_iter(events),
-        ["xadd", "xgroup-create", "xgroup-destroy"]
-    );
+    let expected = [
+        ["xadd", "XADD", "bob"],
+        ["xgroup-create", "XGROUP CREATE", "bob"],
+        ["xgroup-destroy", "XGROUP DESTROY", "bob"],
+    ];
+    assert_eq!(site.history("{a}s"), expected);
 }
 
 fn check_single_keys(site: &Site) {

@@ -131,6 +131,14 @@ fn events_outlive_a_restart_and_have_no_secrets_and_a_flood_of_logins_leaves_the
         "FLUSHALL",
         "CLUSTER NOTE version-2",
     ]);
+    for mistake in [
+        "ACL DELUSER app >topsecret",
+        "ACL SETUSER app on topsecret",
+        "CLUSTER MEET redis://app:top@secret@127.0.0.1 1",
+        "CLUSTER FORGET redis://app:topsecret@127.0.0.1",
+    ] {
+        client.call(mistake);
+    }
     for number in 0..3000 {
         client.call(&format!("AUTH user{number} wrongsecret"));
     }
@@ -142,6 +150,7 @@ fn events_outlive_a_restart_and_have_no_secrets_and_a_flood_of_logins_leaves_the
     let events = all["events"].as_array().unwrap();
     let of_kind = |kind: &'static str| events.iter().filter(move |it| it["kind"] == kind);
     assert!(!all.to_string().contains("secret"), "{all}");
+    assert!(of_kind("command").any(|it| it["text"] == "ACL DELUSER app (unknown)"));
     let flush = of_kind("flush").next().unwrap();
     assert_eq!([&flush["client_name"], &flush["result"]], ["deploy", "OK"]);
     assert!(of_kind("login").count() < 100, "{all}");
