@@ -15,10 +15,11 @@ use bailiwick_cluster::routing::internal_request::Reply;
 use bailiwick_frame::{Args, Protocol, ReplyRef, RequestBuf};
 use bailiwick_keyspace::rdb::portable;
 use bailiwick_replication::Feature;
+use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, MigrateOptions};
 
 use super::caller::Caller;
-use super::routing::ask::ask;
+use super::routing::ask::{ask_for, prepared};
 use super::routing::join;
 use crate::worker::Worker;
 use target::MigrateTarget;
@@ -37,15 +38,12 @@ const OLD_NODES: CommandError =
 
 /// Runs MIGRATE, and returns its reply.
 pub(super) async fn run(caller: &Caller, command: CommandRef, args: Args<'_>) -> Vec<u8> {
-    let status = migrate(&caller.worker, args, caller.session.database).await;
+    let status = migrate(caller, args).await;
     caller.reply_of(command, status.map(|it| format!("+{it}\r\n").into_bytes()))
 }
 
-async fn migrate(
-    worker: &Rc<Worker>,
-    args: Args<'_>,
-    database: usize,
-) -> Result<&'static str, CommandError> {
+async fn migrate(caller: &Caller, args: Args<'_>) -> Result<&'static str, CommandError> {
+    let worker = &caller.worker;
     let options = MigrateOptions::parse(args)?;
     MigrateOptions::timeout(args)?;
     let host = worker.node.core.host();
@@ -56,7 +54,8 @@ async fn migrate(
     let mut migration = Migration {
         worker,
         args,
-        database,
+        database: caller.session.database,
+        users: caller.user_names(),
         options,
         target: None,
         refusal: None,
@@ -79,6 +78,7 @@ struct Migration<'a> {
     worker: &'a Rc<Worker>,
     args: Args<'a>,
     database: usize,
+    users: UserNames,
     options: MigrateOptions,
     /// Connected when the first key is found.
     target: Option<MigrateTarget>,
@@ -155,7 +155,9 @@ impl<'a> Migration<'a> {
     async fn ask_all(&self, requests: Vec<Vec<&[u8]>>) -> Result<Vec<Vec<u8>>, CommandError> {
         let asked = requests.into_iter().map(async |words| {
             let request = RequestBuf::of(words);
-            let answered = ask(self.worker, request.get(0), self.database, Protocol::Resp2).await;
+            let mut asking = prepared(self.worker, request.get(0), self.database, Protocol::Resp2);
+            asking.1.request.users.clone_from(&self.users);
+            let answered = ask_for(self.worker, asking).await;
             match ReplyRef::error(&answered.outcome.replies).map(String::from_utf8_lossy) {
                 Some(error) => Err(CommandError::composed(error.into_owned())),
                 None => Ok(answered.outcome.replies),
