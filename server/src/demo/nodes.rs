@@ -17,6 +17,7 @@ use bailiwick_runtime::{NodeScope, threads};
 use bailiwick_settings::config::{self, ClientView, DemoArgs, DemoShape, LogLevel, TraceEndpoint};
 use bailiwick_settings::logging::{self, Logging};
 
+use super::probe::PROBE_CLIENT;
 use super::relay::Relay;
 use super::{DemoError, layout, ports};
 use crate::node::{Node, Shutdown};
@@ -160,6 +161,7 @@ impl Demo {
                 let (node, source) = (entry.id, Box::new(source));
                 DemoError::Start { node, source }
             })?;
+            running.node.probe_name.get_or_init(|| PROBE_CLIENT);
             Ok(Member {
                 id: entry.id,
                 node: running.node.clone(),

@@ -21,7 +21,8 @@ use bailiwick_runtime::{Wait, threads};
 use bailiwick_services::redis_client::RedisClient;
 use parking_lot::Mutex;
 
-use crate::node::PROBE_CLIENT;
+/// The name of the clients.
+pub(super) const PROBE_CLIENT: &str = "bailiwick-demo-probe";
 
 /// Time between two rounds.
 const PERIOD: Duration = Duration::from_secs(1);

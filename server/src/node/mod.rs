@@ -92,9 +92,6 @@ use stats::WorkerStats;
 use status_reports::StatusReports;
 use topology::SlotCache;
 
-/// The name of the demo's clients that measure round trips. They would fill the slow log.
-pub(crate) const PROBE_CLIENT: &str = "bailiwick-demo-probe";
-
 /// The optimizations of transactions that this process uses, if a test has switched some off.
 pub static OPTIMIZATIONS: OnceLock<Optimizations> = OnceLock::new();
 
@@ -218,6 +215,8 @@ pub struct Node {
     pub digest_like: std::sync::atomic::AtomicUsize,
     /// True if scripts of this node's clients may call DEBUG; `DEBUG SET-DISABLE-DENY-SCRIPTS`.
     pub debug_in_scripts: AtomicBool,
+    /// In a demo: the name of its clients that measure round trips, which would fill the slow log.
+    pub(crate) probe_name: OnceLock<&'static str>,
     addresses: Addresses,
     workers: Mutex<Vec<Arc<WorkerStats>>>,
     /// Counters of commands that scripts call, kept like those of another thread; writers hold the
@@ -415,6 +414,7 @@ impl Node {
             active_expire: AtomicBool::new(true),
             digest_like: 0.into(),
             debug_in_scripts: AtomicBool::new(false),
+            probe_name: OnceLock::new(),
             hotkeys: Hotkeys::new(profiler.clone(), || system::cpu_time().millis()),
             profiler,
             addresses,
@@ -599,7 +599,7 @@ impl Node {
             return None;
         }
         let (client, max_len, mut id) = (client(), settings.slowlog_max_len, None);
-        if client.name.starts_with(PROBE_CLIENT) {
+        if (self.probe_name.get()).is_some_and(|it| client.name.starts_with(it)) {
             return None;
         }
         let withheld = self
