@@ -133,3 +133,32 @@ fn each_step_of_a_rotation_takes_one_command_and_waits_for_all_nodes() {
     shop.await_status(3, &["--strict"], 0, "healthy");
     assert!(with_old_password().contains("WRONGPASS"));
 }
+
+#[test]
+fn a_successor_keeps_the_login_of_a_lost_cluster_and_refuses_its_data() {
+    let mut shop = Shop::init();
+    shop.start_founders();
+    let (url, ca, lost) = (
+        shop.url(1),
+        shop.read("ca.crt"),
+        path_in(&shop.directory, "lost"),
+    );
+    fs::rename(shop.path(""), &lost).unwrap();
+    for node in 1..=3 {
+        shop.kill(node);
+        fs::rename(shop.machine(node), format!("{lost}/node-{node}")).unwrap();
+    }
+    let nodes = [1, 2, 3].map(|it| shop.address(it)).join(",");
+    let flags = ["--nodes", &nodes, "--credentials-from", &lost];
+    shop.run_init(&flags, 0, "Wrote the files of shop");
+    assert_eq!([shop.url(1), shop.read("ca.crt")], [url, ca]);
+
+    fs::rename(format!("{lost}/node-3/data"), shop.path("node-3/data")).unwrap();
+    shop.start(3);
+    let mut refused = shop.nodes.remove(&3).unwrap();
+    wait_until("node 3 ends", || refused.try_wait().unwrap().is_some()).unwrap();
+    assert!(shop.log(3).contains("holds the data of"), "{}", shop.log(3));
+    fs::remove_dir_all(shop.machine(3).join("data")).unwrap();
+    (1..=3).for_each(|node| shop.start(node));
+    shop.await_reply(3, "SET key 1", "OK");
+}

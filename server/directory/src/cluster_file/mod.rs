@@ -33,7 +33,7 @@ pub use port::Port;
 pub use rule::GroupRule;
 pub use secret::{Secret, SecretError, checked as check_secret};
 pub use spread_rule::SpreadRule;
-pub use toml::is_name;
+pub use toml::{NAME_BYTES_MAX, is_name};
 
 use crate::node_key::PublicKey;
 use crate::text_file;

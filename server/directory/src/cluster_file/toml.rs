@@ -14,7 +14,7 @@ use super::error::Fault;
 const LIKENESS_MIN: f64 = 0.8;
 
 /// Maximum length of a name in bytes.
-const NAME_BYTES_MAX: usize = 64;
+pub const NAME_BYTES_MAX: usize = 64;
 
 /// Whether a cluster or a region can have this name.
 #[must_use]

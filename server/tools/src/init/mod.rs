@@ -27,6 +27,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bailiwick_backup::moment::Moment;
+use bailiwick_directory::cluster_file::NAME_BYTES_MAX;
 use bailiwick_directory::text_file;
 use bailiwick_services::credentials::hex;
 use bailiwick_services::node_client::NodeClient;
@@ -99,6 +100,7 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
             let lost = Setup::read(folder, &args.name)?;
             let hostname = &mut setup.cluster.hostname;
             *hostname = hostname.take().or_else(|| lost.cluster.hostname.clone());
+            setup.cluster.distinct_name = Some(distinct_name(&args.name)?);
             let mut credentials = read_credentials(&lost, folder)?;
             credentials.password =
                 rotation::handed_out_password(folder).unwrap_or(credentials.password);
@@ -130,6 +132,13 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
     setup.add_cluster_record(&mut files)?;
     files.write_into(&args.out)?;
     Ok(next_steps::after_create(&setup, &args.out, &url))
+}
+
+/// Nodes know their cluster by its name. Under the lost one's, they would take its data directories for
+/// their own.
+fn distinct_name(name: &str) -> Result<String> {
+    let suffix = format!("-{}", random_hex(3)?);
+    Ok(name[..name.len().min(NAME_BYTES_MAX - suffix.len())].to_owned() + &suffix)
 }
 
 fn add(args: &InitArgs, specs: &[NodeSpec]) -> Result<String> {

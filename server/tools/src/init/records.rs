@@ -29,6 +29,9 @@ pub(super) struct Setup {
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClusterRecord {
     pub(super) name: String,
+    /// The name in the cluster file, if the cluster succeeds a lost one of the same `name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) distinct_name: Option<String>,
     /// The number of nodes in the cluster file.
     founders: usize,
     pub(super) hostname: Option<String>,
@@ -56,6 +59,7 @@ impl ClusterRecord {
     pub(super) fn of(name: &str, cluster: &NewCluster) -> Self {
         Self {
             name: name.to_owned(),
+            distinct_name: None,
             founders: cluster.nodes.len(),
             hostname: cluster.hostname.clone(),
             backup_to: cluster.backup_to.clone(),

@@ -81,7 +81,7 @@ advertise = "{host}"
 }
 
 pub(super) fn cluster_file(setup: &Setup) -> String {
-    let name = &setup.cluster.name;
+    let name = (setup.cluster.distinct_name.as_ref()).unwrap_or(&setup.cluster.name);
     let nodes = Vec::from_iter(setup.founders().iter().map(node_table)).concat();
     let copies = copies_by_region(setup.founders());
     let regions = copies
