@@ -4,6 +4,8 @@
 use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::server::{Launch, Server, wait_until};
 
+use crate::transactions::key_of_each_shard;
+
 /// Reads and writes that succeed and fail, between requests that change what the others mean.
 const REQUESTS: &[&str] = &[
     "SET text 1",
@@ -81,7 +83,7 @@ fn a_pipeline_has_the_replies_and_counts_of_its_requests_one_by_one() {
         .flat_map(|_| [*random.choice(REQUESTS).unwrap()].repeat(1 << random.usize(..3)))
         .chain(["EXEC", "AUTH default any"])
         .collect();
-    compare_with_single_requests(&lines);
+    assert!(compare_with_single_requests(&lines, bailiwick) > 30);
 }
 
 #[test]
@@ -106,7 +108,39 @@ fn transactions_of_a_pipeline_have_the_replies_and_counts_of_queued_ones() {
         lines.extend(steps.into_iter().chain([end]));
     }
     lines.push("AUTH default any");
-    compare_with_single_requests(&lines);
+    assert!(compare_with_single_requests(&lines, bailiwick) > 30);
+}
+
+#[test]
+fn reads_that_alternate_between_shards_have_the_replies_and_counts_of_single_ones() {
+    let start = || {
+        let launch = Launch::unsynced().unwrap().args(["--shards", "2"]);
+        let server = launch.start().unwrap();
+        let client = &mut server.lines();
+        key_of_each_shard(client);
+        for key in 0..16 {
+            client.run_all(&[&match key % 4 {
+                0 => format!("SET {key} {key}"),
+                1 => format!("HSET {key} field {key}"),
+                2 => format!("SETRANGE {key} 30000 {key}"),
+                _ => format!("SELECT {}", key % 8 / 4),
+            }]);
+        }
+        client.run_all(&["ACL SETUSER some on nopass ~? +@all"]);
+        server
+    };
+    let mut random = fastrand::Rng::with_seed(3);
+    let others = ["SELECT 0", "SELECT 1", "AUTH some any", "AUTH default any"];
+    let line = |_| match (random.u8(..40), random.u8(..16)) {
+        (0, _) => (*random.choice(&others).unwrap()).to_owned(),
+        (1, key) => format!("HGETALL {key}"),
+        (2..20, key) => format!("GET {key}"),
+        (20..30, key) => format!("HGET {key} field"),
+        (_, key) => format!("STRLEN {key}"),
+    };
+    let lines = Vec::from_iter((0..2000).map(line));
+    let lines = Vec::from_iter(lines.iter().map(String::as_str));
+    assert!(compare_with_single_requests(&lines, start) > 15);
 }
 
 #[test]
@@ -171,9 +205,10 @@ fn transactions_that_only_read_pause_for_their_client() {
 }
 
 /// Checks that requests have the same replies and counts in pipelines as one by one.
-fn compare_with_single_requests(lines: &[&str]) {
+/// Returns the number of counts that were compared.
+fn compare_with_single_requests(lines: &[&str], start: impl Fn() -> Server) -> usize {
     let [alone, pipelined] = [1, 40].map(|length| {
-        let server = bailiwick();
+        let server = start();
         let mut client = server.connect().unwrap();
         let user = "ACL SETUSER reader on nopass ~text +@all -@write";
         assert_eq!(client.run(user).unwrap(), Value::ok());
@@ -189,8 +224,8 @@ fn compare_with_single_requests(lines: &[&str]) {
     for (at, (one, other)) in alone.0.iter().zip(&pipelined.0).enumerate() {
         assert_eq!(one, other, "request {at}: {}", lines[at]);
     }
-    assert!(alone.1.len() > 30, "{:?}", alone.1);
     assert_eq!(alone.1, pipelined.1);
+    alone.1.len()
 }
 
 #[test]

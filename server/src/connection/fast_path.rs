@@ -11,7 +11,8 @@ use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, Target};
-use bailiwick_state_machine::commands::{CommandRef, lookup_simple};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{CommandRef, Flag, lookup_simple};
 
 use super::caller::Caller;
 use super::measure::meter::Meter;
@@ -58,17 +59,31 @@ fn read(
 ) -> Option<CommandRef> {
     let (request, outcome) = (&*pass.request, &mut *pass.outcome);
     let (routes, quota) = (pass.routes.as_ref(), outcome.room.patient_quota());
+    let (database, protocol) = (caller.session.database, caller.session.protocol);
+    let encoder = &mut Encoder::limited(&mut outcome.replies, protocol, &quota);
+    let fail = |command, error: &_, out: &mut _| caller.note_failure(command, error, out);
     let (reached, last) = pass.reads.run_fast(
-        (caller.session.database, request, pass.next),
-        &mut Encoder::limited(&mut outcome.replies, caller.session.protocol, &quota),
+        (database, request, pass.next),
+        encoder,
         // A call would cost a pipelined GET 8 %.
         #[inline(always)]
         |group, args| simple_command(caller, routes, group.into(), args),
-        |command, error, out| caller.note_failure(command, error, out),
+        fail,
         |command, args, reply_bytes| count(routes, command, args, reply_bytes),
     );
     pass.next = reached;
-    last
+    let Some(routes) = routes.filter(|_| reached + 1 < request.requests.len()) else {
+        return last;
+    };
+    let (reached, later) = pass.reads.run_alternating(
+        (database, request, reached),
+        encoder,
+        |args| simple_read(caller, routes, args),
+        fail,
+        |command, args, reply_bytes| count(Some(routes), command, args, reply_bytes),
+    );
+    pass.next = reached;
+    later.or(last)
 }
 
 /// Adds requests to the proposal, and returns the last command.
@@ -98,16 +113,32 @@ fn simple_command(
     target: Target,
     args: Args<'_>,
 ) -> Option<CommandRef> {
-    let (command, login) = (lookup_simple(args)?, &caller.session.login);
-    // Other threads may change the node's conditions and the user's rules at any time.
-    if caller.node.attention.any() || !login.user.is_free() && is_denied(caller, command, args) {
-        return None;
-    }
+    let command = allowed_command(caller, args)?;
     let is_here = match routes {
         None => target == ROOT_GROUP.into(),
         Some(routes) => routes.of(&command, args) == Route::To(target),
     };
     is_here.then_some(command)
+}
+
+/// Returns the command and the group of a request if it is a simple, allowed and fast read of one group.
+#[inline(always)]
+fn simple_read(caller: &Caller, routes: &Routes, args: Args<'_>) -> Option<(CommandRef, GroupId)> {
+    let command =
+        allowed_command(caller, args).filter(|it| it.has(Flag::Fast) && !it.is_write())?;
+    match routes.of(&command, args) {
+        Route::To(target) => Some((command, target.group()?)),
+        _ => None,
+    }
+}
+
+#[inline(always)]
+fn allowed_command(caller: &Caller, args: Args<'_>) -> Option<CommandRef> {
+    let (command, user) = (lookup_simple(args)?, &caller.session.login.user);
+    // Other threads may change the node's conditions and the user's rules at any time.
+    let is_held =
+        caller.node.attention.any() || !user.is_free() && is_denied(caller, command, args);
+    (!is_held).then_some(command)
 }
 
 /// Out of line, so that the loops stay small.

@@ -26,6 +26,8 @@ mod shards;
 mod staging;
 mod waiters;
 
+pub(crate) use shards::key_of_each_shard;
+
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
 

@@ -15,7 +15,7 @@ use crate::monitoring::scrape::Scrape;
 use crate::process::shards::groups;
 
 /// Waits until the keys 0 to 15 are spread over two shards, and returns one of each.
-pub(super) fn key_of_each_shard(client: &mut Lines) -> [usize; 2] {
+pub(crate) fn key_of_each_shard(client: &mut Lines) -> [usize; 2] {
     let mut keys = [None; 2];
     wait_until("the keys are in both shards", || {
         let owners = Vec::from_iter((0..16).map(|key| client.call(&format!("PREFIX OWNER {key}"))));

@@ -8,6 +8,7 @@
 //! Three kinds are left to the group: reads for which another replica may have newer data, those of
 //! keys that the group does not serve, and those of keys that have expired since the last entry.
 
+mod alternating;
 mod barrier;
 mod mget;
 pub(super) mod near;
@@ -418,10 +419,7 @@ impl<'a> View<'a> {
             state,
             now_ms,
             counters: Counters::default(),
-            timer: Timer {
-                timed: None,
-                now_ns,
-            },
+            timer: Timer::since(now_ns),
         }
     }
 
@@ -437,6 +435,11 @@ impl<'a> View<'a> {
 }
 
 impl Timer {
+    fn since(now_ns: u64) -> Self {
+        let timed = None;
+        Self { timed, now_ns }
+    }
+
     #[inline]
     fn time(&mut self, command: CommandRef, worker: &Worker) {
         match &mut self.timed {

@@ -6,11 +6,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bailiwick_frame::Encoder;
 use bailiwick_group::group::Group;
+use bailiwick_group::proposal::ProposalRequest;
+use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::ReadContext;
+use bailiwick_state_machine::commands::{
+    CommandRef, Flag, Handler, Outcome, ReadContext, ReadHandler, answer_read,
+};
 
 use super::{Reads, View, barrier};
+use crate::connection::FLUSH_BYTES;
 use crate::worker::Worker;
 
 pub(super) struct LocalReplicas<'a> {
@@ -23,6 +29,18 @@ struct LocalReplica<'a> {
     /// The entry that it must have applied; `None` if it is read under its lease.
     read_index: Option<u64>,
 }
+
+/// A read of one of the replicas.
+pub(super) struct FastRead {
+    pub(super) request: usize,
+    pub(super) command: CommandRef,
+    handler: ReadHandler,
+    /// The position of its replica.
+    replica: usize,
+}
+
+/// The locked states of the replicas, by position.
+pub(super) struct HeldStates<'v>(Vec<(&'v View<'v>, ReadContext<'v>)>);
 
 impl<'a> LocalReplicas<'a> {
     pub(super) fn among(all: &'a BTreeMap<GroupId, Arc<Group>>) -> Self {
@@ -79,6 +97,77 @@ impl<'a> LocalReplicas<'a> {
             held.push(reads);
         }
         Some(held)
+    }
+}
+
+impl FastRead {
+    /// `None` for any other command.
+    #[inline]
+    pub(super) fn new(request: usize, command: CommandRef, replica: usize) -> Option<Self> {
+        match command.handler {
+            Handler::Read(handler) if command.has(Flag::Fast) => Some(Self {
+                request,
+                command,
+                handler,
+                replica,
+            }),
+            _ => None,
+        }
+    }
+}
+
+impl<'v> HeldStates<'v> {
+    /// `None` if one of them cannot be read beside the others.
+    pub(super) fn of(held: &'v [Reads<'_>], database: usize, touch: bool) -> Option<Self> {
+        let states = held.iter().map(|it| {
+            let view = it.view.as_ref()?;
+            Some((view, view.joint_context(database, touch)?))
+        });
+        states.collect::<Option<_>>().map(Self)
+    }
+
+    /// Runs reads until their replies have to be sent, or one needs its group or more room. Returns how many
+    /// have run. `finish` gets each with its outcome and the position of its reply.
+    #[inline]
+    pub(super) fn answer(
+        &self,
+        reads: &[FastRead],
+        request: &ProposalRequest,
+        out: &mut Encoder<'_>,
+        mut finish: impl FnMut(&FastRead, Outcome, usize, &mut Encoder<'_>),
+    ) -> usize {
+        for (answered, read) in reads.iter().enumerate() {
+            if answered % LOOK_AHEAD == 0 {
+                self.prefetch(
+                    &reads[answered..reads.len().min(answered + LOOK_AHEAD)],
+                    request,
+                );
+            }
+            let ((view, context), args) = (&self.0[read.replica], request.args(read.request));
+            if !view.may_answer(&read.command, context.database, args) {
+                return answered;
+            }
+            let start = out.position();
+            let outcome = answer_read(context, &read.command, read.handler, args, out);
+            if out.is_cut() {
+                out.rewind(start);
+                return answered;
+            }
+            finish(read, outcome, start, out);
+            if out.position() >= FLUSH_BYTES {
+                return answered + 1;
+            }
+        }
+        reads.len()
+    }
+
+    fn prefetch(&self, reads: &[FastRead], request: &ProposalRequest) {
+        for (replica, (_, context)) in self.0.iter().enumerate() {
+            let own = reads.iter().filter(|it| it.replica == replica);
+            let keys =
+                own.filter_map(|it| request.args(it.request).get(it.command.likely_key_index()));
+            (context.keyspace).prefetch(keys.map(|key| (context.database, key)));
+        }
     }
 }
 

@@ -10,24 +10,13 @@ use std::sync::Arc;
 use bailiwick_frame::Encoder;
 use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Item, Proposal, ProposalRequest, Timing};
-use bailiwick_keyspace::LOOK_AHEAD;
-use bailiwick_state_machine::commands::{CommandRef, Flag, Handler, ReadHandler, answer_read};
 
 use super::Reads;
-use super::replicas::LocalReplicas;
+use super::replicas::{FastRead, HeldStates, LocalReplicas};
 use crate::connection::FLUSH_BYTES;
 use crate::connection::pipeline::scatter::Scatter;
 use crate::session::Session;
 use crate::worker::Worker;
-
-/// One of the scattered reads.
-struct FastRead {
-    request: usize,
-    command: CommandRef,
-    handler: ReadHandler,
-    /// The position of its replica.
-    replica: usize,
-}
 
 impl Reads<'_> {
     /// Answers the first of the scattered items, and hands the others back. `None` if one is not a fast
@@ -70,22 +59,13 @@ impl Reads<'_> {
 fn fast_reads(request: &ProposalRequest, scatter: &Scatter) -> Option<Vec<FastRead>> {
     let mut reads = Vec::with_capacity(request.items.len());
     for (item, &replica) in request.items.iter().zip(&scatter.parts) {
-        match *item {
-            Item::Command {
-                request, command, ..
-            } if command.has(Flag::Fast) => {
-                let Handler::Read(handler) = command.handler else {
-                    return None;
-                };
-                reads.push(FastRead {
-                    request,
-                    command,
-                    handler,
-                    replica,
-                });
-            }
-            _ => return None,
-        }
+        let Item::Command {
+            request, command, ..
+        } = *item
+        else {
+            return None;
+        };
+        reads.push(FastRead::new(request, command, replica)?);
     }
     Some(reads)
 }
@@ -97,38 +77,13 @@ fn answer(
     reads: &[FastRead],
     whole: &mut Proposal,
 ) -> Option<usize> {
-    let (request, outcome, database) = (&whole.request, &mut whole.outcome, session.database);
-    let views = held.iter().map(|it| {
-        let view = it.view.as_ref()?;
-        Some((view, view.joint_context(database, !session.no_touch)?))
-    });
-    let views = views.collect::<Option<Vec<_>>>()?;
-    let quota = outcome.room.patient_quota();
+    let (request, outcome) = (&whole.request, &mut whole.outcome);
+    let states = HeldStates::of(held, session.database, !session.no_touch)?;
+    let (quota, mut has_failed) = (outcome.room.patient_quota(), false);
     let out = &mut Encoder::limited(&mut outcome.replies, request.protocol, &quota);
-    let mut answered = 0;
-    for chunk in reads.chunks(LOOK_AHEAD) {
-        for (replica, (view, _)) in views.iter().enumerate() {
-            let own = chunk.iter().filter(|it| it.replica == replica);
-            let keys =
-                own.filter_map(|it| request.args(it.request).get(it.command.likely_key_index()));
-            view.state
-                .keyspace
-                .prefetch(keys.map(|key| (database, key)));
-        }
-        for read in chunk {
-            let ((view, context), args) = (&views[read.replica], request.args(read.request));
-            if !view.may_answer(&read.command, database, args) {
-                return None;
-            }
-            answer_read(context, &read.command, read.handler, args, out).ok()?;
-            if out.is_cut() {
-                return None;
-            }
-            answered += 1;
-            if out.position() >= FLUSH_BYTES {
-                return Some(answered);
-            }
-        }
-    }
-    Some(answered)
+    let answered = states.answer(reads, request, out, |_, outcome, _, _| {
+        has_failed |= outcome.is_err();
+    });
+    let is_done = answered == reads.len() || answered > 0 && out.position() >= FLUSH_BYTES;
+    (is_done && !has_failed).then_some(answered)
 }
