@@ -82,6 +82,8 @@ pub(super) fn record(
     let takes_secrets = matches!(
         which,
         NodeCommand::AclSetuser
+            | NodeCommand::ClientKill
+            | NodeCommand::ClusterMeet
             | NodeCommand::ConfigSet
             | NodeCommand::ConfigCluster
             | NodeCommand::Debug
@@ -167,7 +169,7 @@ fn shown(arg: &[u8]) -> String {
 }
 
 /// Hides the user and password of URLs, which people paste wherever an address is asked for.
-fn without_logins(text: &str) -> String {
+pub(super) fn without_logins(text: &str) -> String {
     // A password that nobody has escaped may have any character, so this takes the last `@`.
     let parts = text.split_once("://").and_then(|(scheme, rest)| {
         let (_login, host) = rest.rsplit_once('@')?;

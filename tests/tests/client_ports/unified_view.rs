@@ -135,6 +135,9 @@ fn events_outlive_a_restart_and_have_no_secrets_and_a_flood_of_logins_leaves_the
         "ACL DELUSER app >topsecret",
         "ACL SETUSER app on topsecret",
         "CLUSTER MEET redis://app:top@secret@127.0.0.1 1",
+        "CLUSTER MEET app:topsecret@127.0.0.1 1",
+        "CLUSTER NOTE rediss://app:topsecret@127.0.0.1",
+        "CLIENT KILL USER topsecret",
         "CLUSTER FORGET redis://app:topsecret@127.0.0.1",
     ] {
         client.call(mistake);

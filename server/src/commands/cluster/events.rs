@@ -6,6 +6,7 @@ use bailiwick_frame::Args;
 use bailiwick_state_machine::commands::{CommandError, is_option};
 use serde::{Deserialize, Serialize};
 
+use crate::commands::audit::without_logins;
 use crate::commands::{Flow, NodeContext, NodeOutcome};
 use crate::node::events::{Event, EventKind, EventQuery};
 
@@ -76,7 +77,8 @@ pub(crate) fn note(context: &mut NodeContext<'_>) -> NodeOutcome {
     if args.arg(2).len() > NOTE_BYTES_MAX {
         return Err(CommandError::text("ERR A note may have at most 512 bytes"));
     }
-    let text = format!("note: {}", String::from_utf8_lossy(args.arg(2)));
+    let note = without_logins(&String::from_utf8_lossy(args.arg(2)));
+    let text = format!("note: {note}");
     let event = Event::of_client(kind, &context.session.client, text);
     context.node.events.record(event);
     context.encoder().ok();
