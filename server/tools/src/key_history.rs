@@ -51,7 +51,7 @@ pub(super) fn run(args: &HistoryArgs) -> Result<Completion> {
     let (catalog, mut reading) = (current_catalog(&open_targets(&place)?)?, Reading::start());
     let _hold = RetentionHold::take(&catalog, None, Moment(now_ms()));
     let query = HistoryQuery {
-        key: args.key.as_bytes(),
+        key: &args.key,
         since: args
             .since
             .map_or(Moment(0), |it| catalog.translate(it).moment),
@@ -86,6 +86,9 @@ pub(super) fn run(args: &HistoryArgs) -> Result<Completion> {
     say_what_is_covered(&catalog, query.since, &mut reading);
     let advice = match (lines.last(), past.left_out) {
         (None, 0) => "the key was not changed in that time".to_owned(),
+        (Some(last), 0) if last.events == ["expired"] => {
+            "the key has expired, and no restore brings it back".to_owned()
+        }
         (Some(last), 0) => format!(
             "to undo the last change, use bailiwick restore with --single-key {} --at \"{}\"",
             shell_word(&args.key),

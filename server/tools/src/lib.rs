@@ -102,13 +102,27 @@ pub fn describe(error: &anyhow::Error) -> String {
     text
 }
 
-/// Quotes text for a shell, if it needs that.
-fn shell_word(text: &str) -> String {
-    match text
-        .bytes()
-        .all(|it| it.is_ascii_alphanumeric() || b"/:._-=,".contains(&it))
-    {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
+/// Quotes a word for a shell, if it needs that.
+fn shell_word(word: impl AsRef<[u8]>) -> String {
+    let word = word.as_ref();
+    let is_plain = |it: &u8| it.is_ascii_alphanumeric() || b"/:._-=,".contains(it);
+    match str::from_utf8(word) {
+        Ok(text) if !word.is_empty() && word.iter().all(is_plain) => text.to_owned(),
+        Ok(text) if !text.contains(char::is_control) => {
+            format!("'{}'", text.replace('\'', "'\\''"))
+        }
+        _ => format!("$'{}'", word.escape_ascii()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_gets_back_each_word() {
+        let words = [&b"user:1"[..], b"", b"it's", b"k:\xff'", b"a\nb"];
+        let quoted = ["user:1", "''", r"'it'\''s'", r"$'k:\xff\''", r"$'a\nb'"];
+        assert_eq!(words.map(shell_word), quoted);
     }
 }

@@ -155,6 +155,25 @@ fn check_many_changes(site: &Site) {
     assert_eq!(site.history("{a}s"), expected);
 }
 
+#[test]
+fn a_restore_of_single_keys_names_those_that_cannot_return() {
+    let site = Site::start(Options::direct(1), &[]);
+    let client = &mut site.as_user("alice");
+    client.run_all(&["SETRANGE {b}x:large 2000000 v", "SET {b}x:small v"]);
+    client.run_all(&["SET {a}brief old PX 4000", "SET {a}clock 1 PX 4000"]);
+    let before = &moment(client);
+    client.run_all(&["SET {a}brief live", "DEL {b}x:large {b}x:small"]);
+    client.await_reply("EXISTS {a}clock", ":0");
+    site.await_backup();
+    site.restore(before, &["--single-key", "{a}brief"], 3, "left as it is");
+    assert_eq!(client.call("GET {a}brief"), "$4|live");
+
+    client.run_all(&["CONFIG SET proto-max-bulk-len 1mb"]);
+    let flags = ["--missing", "--prefix", "{b}x:"];
+    site.restore(before, &flags, 3, "needs a proto-max-bulk-len");
+    assert_eq!(client.call("EXISTS {b}x:large {b}x:small"), ":1");
+}
+
 fn check_single_keys(site: &Site) {
     let client = &mut site.as_user("alice");
     client.run_all(&[

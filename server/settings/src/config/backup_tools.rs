@@ -67,7 +67,7 @@ pub enum BackupArgs {
 /// Arguments of `bailiwick backup history`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryArgs {
-    pub key: String,
+    pub key: Vec<u8>,
     pub backup: BackupPlace,
     /// It is asked for the targets, if there are none.
     pub node: NodeLogin,
@@ -219,6 +219,8 @@ pub(super) fn restore() -> Command {
 fn with_place(command: Command) -> Command {
     let targets = Arg::new("TARGET")
         .num_args(1..)
+        // For `history`, the first is a key.
+        .value_parser(clap::value_parser!(OsString))
         .help("The backup; all its targets, if regions have their own");
     let key = flag("backup-key-file", "FILE", "The key of an encrypted backup").alias("key-file");
     with_login(command.args([targets, key])).after_help(EPILOGUE)
@@ -253,8 +255,10 @@ pub(super) fn read_backup(given: &ArgMatches) -> Result<Startup, ConfigError> {
 }
 
 fn read_history(given: &ArgMatches) -> Result<HistoryArgs, ConfigError> {
+    let key = given.get_one::<OsString>("TARGET").cloned();
+    let key = key.ok_or_else(|| expected("a KEY after history", "backup"))?;
     Ok(HistoryArgs {
-        key: text(given, "TARGET").ok_or_else(|| expected("a KEY after history", "backup"))?,
+        key: key.into_encoded_bytes(),
         backup: place(given, 1)?,
         node: login::read(given, "from")?,
         since: wall_time(given, "since")?,
@@ -362,14 +366,9 @@ fn common_prefix(keys: &BTreeSet<Vec<u8>>) -> Vec<u8> {
 
 /// The targets follow so many other arguments.
 fn place(given: &ArgMatches, skipped: usize) -> Result<BackupPlace, ConfigError> {
-    let lists = Vec::from_iter(
-        given
-            .get_many::<String>("TARGET")
-            .into_iter()
-            .flatten()
-            .skip(skipped)
-            .cloned(),
-    );
+    let words = given.get_many::<OsString>("TARGET").into_iter().flatten();
+    let lists: Option<Vec<_>> = words.skip(skipped).map(|it| it.to_str()).collect();
+    let lists = lists.ok_or_else(|| ConfigError::Usage("an argument is not UTF-8".to_owned()))?;
     Ok(BackupPlace {
         targets: Target::parse_list(&lists.join(",")).map_err(ConfigError::Usage)?,
         key_file: text(given, "backup-key-file")

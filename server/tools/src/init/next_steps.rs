@@ -113,5 +113,5 @@ fn notes(setup: &Setup, out: &Path) -> Vec<String> {
 }
 
 pub(super) fn shown(path: &Path) -> String {
-    shell_word(&path.to_string_lossy())
+    shell_word(path.as_os_str().as_encoded_bytes())
 }

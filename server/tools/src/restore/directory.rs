@@ -103,11 +103,15 @@ impl RestoreDirectory {
             ""
         };
         let users = Some(path.join(USERS_FILE)).filter(|it| it.exists());
-        let users =
-            users.map(|it| format!(" --aclfile {}", crate::shell_word(&it.to_string_lossy())));
+        let users = users.map(|it| {
+            format!(
+                " --aclfile {}",
+                crate::shell_word(it.as_os_str().as_encoded_bytes())
+            )
+        });
         reading.progress.say(&format!(
             "start it with: bailiwick --data {}{}{tier}\nits backup needs a new path in --backup-to",
-            crate::shell_word(&path.to_string_lossy()),
+            crate::shell_word(path.as_os_str().as_encoded_bytes()),
             users.unwrap_or_default()
         ));
         Ok(())

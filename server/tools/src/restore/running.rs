@@ -305,7 +305,7 @@ pub(super) fn undo_advice(
     };
     let mut line = format!("to undo this: bailiwick restore {source} --at \"{before}\"");
     for (flag, value) in selection {
-        line += &format!(" --{flag} {}", shell_word(&String::from_utf8_lossy(value)));
+        line += &format!(" --{flag} {}", shell_word(value));
     }
     for (flag, value) in [
         ("backup-key-file", &*plan.key_file),

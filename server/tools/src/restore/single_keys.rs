@@ -25,6 +25,9 @@ use crate::scanning::select;
 /// Limits of one pipeline. It is answered before the next is sent.
 const BATCH_KEYS: usize = 1024;
 const BATCH_BYTES: usize = 2 << 20;
+/// The lowest value of `proto-max-bulk-len`, and its default.
+const LOWEST_BULK_LIMIT: usize = 1 << 20;
+const DEFAULT_BULK_LIMIT: usize = 512 << 20;
 /// Number of refused keys after which the rest is not tried.
 const REFUSALS_MAX: usize = 20;
 /// Number of keys that a description names.
@@ -41,6 +44,8 @@ struct KeySender<'a> {
     /// The keys that were there already.
     kept: u64,
     refusals: usize,
+    /// The node's `proto-max-bulk-len`, once a value was large enough to ask.
+    bulk_limit: Option<usize>,
 }
 
 struct DumpedKey {
@@ -65,7 +70,14 @@ pub(super) fn describe(args: &RestoreArgs, image: &Image) -> String {
         "replace"
     };
     let count = chosen_keys(args, image).count();
-    format!("{verb} {scope}, from {count} keys of {}", image.at)
+    let deletions = match args.only_missing {
+        true => "",
+        false => ", and delete those that did not exist then",
+    };
+    format!(
+        "{verb} {scope}, from {count} keys of {}{deletions}",
+        image.at
+    )
 }
 
 /// Makes the checks that change nothing.
@@ -118,6 +130,16 @@ pub(super) fn restore(
             let key = entry.key().to_vec();
             absent.remove(&key);
             never_found.remove(&key);
+            // RESTORE would only delete the present value.
+            if entry.is_expired(image.now.0 - shift.0) {
+                if !args.keys.is_empty() {
+                    reading.warn(format_args!(
+                        "the value that {} had then has expired since; the key is left as it is",
+                        shown_key(&key)
+                    ));
+                }
+                continue;
+            }
             if image.siblings(database, &key).is_some() {
                 reading.warn(format_args!(
                     "{} was in conflict, and gets its newest value",
@@ -181,11 +203,20 @@ impl<'a> KeySender<'a> {
             written_bytes: 0,
             kept: 0,
             refusals: 0,
+            bulk_limit: None,
         }
     }
 
     fn add(&mut self, entry: &Entry, reading: &mut Reading) -> Result<(), NodeError> {
         let dump = rdb::dump_with_active_times(entry);
+        if dump.len() > LOWEST_BULK_LIMIT && dump.len() > self.bulk_limit()? {
+            reading.warn(format_args!(
+                "{} is left out; it needs a proto-max-bulk-len of {}",
+                shown_key(entry.key()),
+                dump.len()
+            ));
+            return Ok(());
+        }
         self.batch_bytes += dump.len();
         self.batch.push(DumpedKey {
             key: entry.key().to_vec(),
@@ -196,6 +227,21 @@ impl<'a> KeySender<'a> {
             true => Ok(()),
             false => self.flush(reading),
         }
+    }
+
+    /// A node disconnects a client that exceeds it. A user who may not ask for it gets the default.
+    fn bulk_limit(&mut self) -> Result<usize, NodeError> {
+        if let Some(known) = self.bulk_limit {
+            return Ok(known);
+        }
+        let question: [&[u8]; 3] = [b"CONFIG", b"GET", b"proto-max-bulk-len"];
+        let limit = match &self.client.call(&question)? {
+            Resp2Frame::Array(pair) if let [_, Resp2Frame::BulkString(value)] = &pair[..] => {
+                str::from_utf8(value).ok().and_then(|it| it.parse().ok())
+            }
+            _ => None,
+        };
+        Ok(*self.bulk_limit.insert(limit.unwrap_or(DEFAULT_BULK_LIMIT)))
     }
 
     fn flush(&mut self, reading: &mut Reading) -> Result<(), NodeError> {
