@@ -45,6 +45,16 @@ pub enum NodeError {
     /// A flag for TLS, or its file, cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The folder's addresses and credentials lead to another cluster.
+    #[error("{address} belongs to the cluster {found}, but the folder is that of {expected}")]
+    OtherCluster {
+        /// Host and port.
+        address: String,
+        /// The name that the node reports.
+        found: String,
+        /// The name in the folder.
+        expected: String,
+    },
     /// The node refuses to continue.
     #[error("{address} answered {doing} with: {reply}")]
     Refused {
@@ -64,7 +74,7 @@ impl NodeError {
         match self {
             Self::Connection { .. } => false,
             Self::NoneOfSeveral(errors) => errors.iter().all(Self::is_refusal),
-            Self::Tls(_) => true,
+            Self::Tls(_) | Self::OtherCluster { .. } => true,
             Self::Refused { reply, .. } => {
                 matches!(
                     ErrorCode::of(reply),
@@ -153,7 +163,9 @@ impl NodeClient {
                     loading.get_or_insert(node);
                 }
                 Ok((node, _)) => return Ok(node),
-                Err(error @ NodeError::Tls(_)) => return Err(error),
+                Err(error @ (NodeError::Tls(_) | NodeError::OtherCluster { .. })) => {
+                    return Err(error);
+                }
                 Err(error) => errors.push(error),
             }
         }
@@ -186,7 +198,27 @@ impl NodeClient {
         let address = address.to_owned();
         let mut node = Self { address, client };
         node.authenticate(login)?;
+        // Another user may lack the right to INFO, and each denial is an event.
+        if let Some(expected) = login.cluster.as_ref().filter(|_| login.user.is_none()) {
+            node.check_cluster(expected)?;
+        }
         Ok(node)
+    }
+
+    /// A lost cluster and its successor may share addresses, certificate authority and password.
+    fn check_cluster(&mut self, expected: &str) -> Result<(), NodeError> {
+        let Resp2Frame::BulkString(info) = self.call(&[b"INFO", b"cluster"])? else {
+            return Ok(());
+        };
+        let info = String::from_utf8_lossy(&info);
+        match info.lines().find_map(|it| it.strip_prefix("cluster_name:")) {
+            Some(found) if found != expected => Err(NodeError::OtherCluster {
+                address: self.address.clone(),
+                found: found.to_owned(),
+                expected: expected.to_owned(),
+            }),
+            _ => Ok(()),
+        }
     }
 
     /// The address that it is connected to.

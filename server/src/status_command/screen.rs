@@ -74,6 +74,7 @@ fn may_stop(status: &ClusterStatus) -> Option<String> {
         _ if status.nodes.len() == 1 => return None,
         ([], _) => "May stop: no node, since a majority would be lost".to_owned(),
         (_, []) => "May stop: any one node".to_owned(),
+        ([only], needed) => format!("May stop: node {only}; not {}", list(needed)),
         (free, needed) => format!("May stop: one of {}; not {}", list(free), list(needed)),
     })
 }

@@ -150,6 +150,9 @@ fn a_successor_keeps_the_login_of_a_lost_cluster_and_refuses_its_data() {
     }
     let nodes = [1, 2, 3].map(|it| shop.address(it)).join(",");
     let flags = ["--nodes", &nodes, "--credentials-from", &lost];
+    let backup = path_in(&shop.directory, "backup");
+    let same_backup = [&flags[..], &["--backup-to", &backup]].concat();
+    shop.run_init(&same_backup, 1, "choose a new path");
     shop.run_init(&flags, 0, "Wrote the files of shop");
     assert_eq!([shop.url(1), shop.read("ca.crt")], [url, ca]);
 
@@ -161,4 +164,9 @@ fn a_successor_keeps_the_login_of_a_lost_cluster_and_refuses_its_data() {
     fs::remove_dir_all(shop.machine(3).join("data")).unwrap();
     (1..=3).for_each(|node| shop.start(node));
     shop.await_reply(3, "SET key 1", "OK");
+    shop.await_output(&["events"], "the node starts");
+    for words in [["rotate", "password"], ["stop", "3"]] {
+        let words = [&words[..], &["--folder", &lost]].concat();
+        expect_tool(&words, 1, "but the folder is that of shop");
+    }
 }

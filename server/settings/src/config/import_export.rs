@@ -235,6 +235,7 @@ mod tests {
                 user: None,
                 password: None,
                 tls: None,
+                cluster: None,
             },
             databases: Vec::new(),
             replace: false,

@@ -12,6 +12,9 @@ pub const CA_FILE: &str = "ca.crt";
 /// The file with the password of the default user.
 pub const PASSWORD_FILE: &str = "password";
 
+/// The file with what was chosen for the whole cluster.
+pub const CLUSTER_RECORD: &str = "records/cluster.json";
+
 /// The file with the key of the backup.
 pub const BACKUP_KEY_FILE: &str = "backup.key";
 
@@ -54,7 +57,9 @@ pub fn login(folder: &Path) -> Result<NodeLogin, String> {
     // Somebody who has a user of their own may have got the folder without its secrets.
     let password = Some(folder.join(PASSWORD_FILE)).filter(|it| it.exists());
     let password = password.map(|path| read(&path)).transpose()?;
+    let record = read(&folder.join(CLUSTER_RECORD)).ok();
     Ok(NodeLogin {
+        cluster: record.and_then(|it| cluster_name_in(&it)),
         address: addresses.join(","),
         user: None,
         password: password.map(|it| it.trim().into()),
@@ -63,6 +68,12 @@ pub fn login(folder: &Path) -> Result<NodeLogin, String> {
             ..TlsArgs::default()
         }),
     })
+}
+
+fn cluster_name_in(record: &str) -> Option<String> {
+    let record: serde_json::Value = serde_json::from_str(record).ok()?;
+    let name = record["distinct_name"].as_str().or(record["name"].as_str());
+    name.map(str::to_owned)
 }
 
 fn address_in(record: &str) -> Option<String> {

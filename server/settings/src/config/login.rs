@@ -30,6 +30,8 @@ pub struct NodeLogin {
     pub password: Option<Vec<u8>>,
     /// `None` for a connection without TLS.
     pub tls: Option<TlsArgs>,
+    /// The name of the cluster that the node must belong to, if the addresses are those of a folder.
+    pub cluster: Option<String>,
 }
 
 impl fmt::Debug for NodeLogin {
@@ -106,9 +108,10 @@ pub(super) fn read(given: &ArgMatches, address_flag: &str) -> Result<NodeLogin, 
     let of_folder = folder.map(|it| init_folder::login(it)).transpose();
     let of_folder = of_folder.map_err(|it| ConfigError::Usage(format!("--folder: {it}")))?;
     let mut tls = TlsArgs::given(given, url.uses_tls || folder.is_some())?;
+    let mut cluster = None;
     if let Some((of_folder, tls)) = of_folder.zip(tls.as_mut()) {
         if !has_address(given, address_flag) {
-            url.address = of_folder.address;
+            (url.address, cluster) = (of_folder.address, of_folder.cluster);
         }
         // It is that of the default user.
         if url.user.is_none() && !given.contains_id("user") {
@@ -125,6 +128,7 @@ pub(super) fn read(given: &ArgMatches, address_flag: &str) -> Result<NodeLogin, 
             .or(url.password)
             .or_else(from_environment),
         tls,
+        cluster,
     })
 }
 

@@ -51,6 +51,9 @@ const NODE_CERTIFICATE: &str = "node.crt";
 const NODE_KEY: &str = "node.key";
 const URL: &str = "url";
 
+const ONLY_NEW_PASSWORD: &str = "\nThe lost cluster was changing its password. This one accepts only \
+    the new password, which is in the URL.\n";
+
 /// What all nodes of a cluster share.
 struct Credentials {
     authority: CertificateAuthority,
@@ -90,6 +93,7 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
     );
     let mut setup = Setup::new(ClusterRecord::of(&args.name, cluster));
     let nodes = setup.add(&cluster.nodes, |_| Ok(false))?;
+    let mut remark = "";
     let mut credentials = match &cluster.credentials_from {
         Some(folder) => {
             ensure!(
@@ -98,12 +102,17 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
                 folder.display()
             );
             let lost = Setup::read(folder, &args.name)?;
+            ensure!(
+                cluster.backup_to.is_none() || cluster.backup_to != lost.cluster.backup_to,
+                "--backup-to has the backup of the lost cluster; choose a new path"
+            );
             let hostname = &mut setup.cluster.hostname;
             *hostname = hostname.take().or_else(|| lost.cluster.hostname.clone());
             setup.cluster.distinct_name = Some(distinct_name(&args.name)?);
             let mut credentials = read_credentials(&lost, folder)?;
-            credentials.password =
-                rotation::handed_out_password(folder).unwrap_or(credentials.password);
+            if let Some(password) = rotation::handed_out_password(folder) {
+                (credentials.password, remark) = (password, ONLY_NEW_PASSWORD);
+            }
             credentials
         }
         None => Credentials {
@@ -131,7 +140,7 @@ fn create(args: &InitArgs, cluster: &NewCluster) -> Result<String> {
     // It is the last file, so a run that was killed leaves nothing that passes for a cluster.
     setup.add_cluster_record(&mut files)?;
     files.write_into(&args.out)?;
-    Ok(next_steps::after_create(&setup, &args.out, &url))
+    Ok(next_steps::after_create(&setup, &args.out, &url) + remark)
 }
 
 /// Nodes know their cluster by its name. Under the lost one's, they would take its data directories for

@@ -6,14 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bailiwick_directory::cluster_file::{Address, DEFAULT_REGION};
-use bailiwick_settings::config::init_folder::node_record_path;
+use bailiwick_settings::config::init_folder::{CLUSTER_RECORD, node_record_path};
 use bailiwick_settings::config::{NewCluster, NodeSpec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::new_files::NewFiles;
-
-pub(super) const CLUSTER_RECORD: &str = "records/cluster.json";
 
 /// The share of a machine's memory for data, in percent. The rest is for buffers, checkpoints and
 /// the system.

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use bailiwick_services::credentials::{NodeCredentials, digest};
+use bailiwick_settings::config::init_folder;
 use bailiwick_settings::tls::first_certificate;
 
 use super::Rotation;
-use crate::init::records::{CLUSTER_RECORD, address};
+use crate::init::records::address;
 use crate::init::{NODE_CERTIFICATE, NODE_KEY, URL, read, renew};
 
 /// The directory of the new certificates, until all nodes use them.
@@ -25,7 +26,7 @@ pub(super) fn step(rotation: &mut Rotation<'_>, hostname: Option<&str>) -> Resul
     }
     if let Some(name) = hostname {
         rotation.setup.cluster.set_hostname(name);
-        rotation.write(CLUSTER_RECORD, &rotation.setup.cluster.text()?)?;
+        rotation.write(init_folder::CLUSTER_RECORD, &rotation.setup.cluster.text()?)?;
     }
     let issued = renew(
         &rotation.setup,
