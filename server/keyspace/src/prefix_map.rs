@@ -69,7 +69,7 @@ impl<T> PrefixMap<T> {
     }
 
     /// Returns the longest prefix of `key` in the map, as a part of `key`, with its value.
-    #[inline]
+    #[inline(always)]
     pub fn longest<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], &T)> {
         match self.root.as_ref()? {
             // Many maps have one prefix, usually the empty one.

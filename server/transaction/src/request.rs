@@ -61,21 +61,12 @@ pub fn named_keys(proposal: &ProposalRequest) -> Vec<&[u8]> {
 }
 
 /// The commands of one of a proposal's items.
-#[inline]
+#[inline(always)]
 pub(crate) fn steps_of<'a>(
     proposal: &'a ProposalRequest,
     item: &'a Item,
 ) -> impl Iterator<Item = RequestStep<'a>> {
-    let (mut single, mut queued) = match item {
-        Item::Command {
-            request,
-            database,
-            command,
-        } => (Some((*command, *database, proposal.args(*request))), None),
-        Item::Transaction(transaction) => (None, Some(transaction.commands())),
-        Item::Expire(_) => (None, None),
-    };
-    let all = std::iter::from_fn(move || single.take().or_else(|| queued.as_mut()?.next()));
+    let all = proposal.steps_of(item);
     all.map(|(command, database, args)| RequestStep {
         command,
         database,
@@ -107,6 +98,7 @@ pub fn locks_whole_groups(commands: impl Iterator<Item = CommandRef>, level: Lev
 }
 
 impl<'a> RequestStep<'a> {
+    #[inline]
     pub(crate) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         let indexes = self.command.keys.indexes(self.args);
         indexes.map(move |at| self.args.arg(at))

@@ -9,6 +9,7 @@ use bailiwick_state_machine::author::UserNames;
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
 use bailiwick_state_machine::state::{FreshExpiry, PipelineHead};
 
+use super::item::ItemCommands;
 use super::{Item, Recipient, Target};
 use crate::trace::SpanContext;
 use bailiwick_state_machine::commands::CrossGroupStep::{
@@ -149,22 +150,31 @@ impl ProposalRequest {
         self.requests.args(request, &self.buffer)
     }
 
-    /// The commands of an item, with their arguments.
+    /// The commands of an item, with their databases and arguments.
+    #[inline(always)]
+    pub fn steps_of<'a>(
+        &'a self,
+        item: &'a Item,
+    ) -> impl Iterator<Item = (CommandRef, usize, Args<'a>)> {
+        match item {
+            Item::Command {
+                request,
+                database,
+                command,
+            } => ItemCommands::Single(Some((*command, *database, self.args(*request)))),
+            Item::Transaction(it) => ItemCommands::Queued(it, it.steps.iter()),
+            Item::Expire(_) => ItemCommands::Single(None),
+        }
+    }
+
+    /// The same without the databases.
+    #[inline(always)]
     pub fn commands_of<'a>(
         &'a self,
         item: &'a Item,
     ) -> impl Iterator<Item = (CommandRef, Args<'a>)> {
-        let (single, transaction) = match item {
-            Item::Command {
-                request, command, ..
-            } => (Some((*command, self.args(*request))), None),
-            Item::Transaction(transaction) => (None, Some(transaction)),
-            Item::Expire(_) => (None, None),
-        };
-        let steps = transaction.into_iter().flat_map(|it| it.commands());
-        single
-            .into_iter()
-            .chain(steps.map(|(command, _, args)| (command, args)))
+        self.steps_of(item)
+            .map(|(command, _, args)| (command, args))
     }
 
     /// The commands of all items, with their arguments.

@@ -31,10 +31,11 @@ impl Reads<'_> {
         mut count: impl FnMut(CommandRef, Args<'_>, usize),
     ) -> (usize, Option<CommandRef>) {
         // Misses are reported group by group, and a subscriber must see them in the order of the requests.
-        if self.view.is_none() || self.watches_fast || self.worker.node.notifications.wants_misses()
-        {
+        let is_observed = self.watches_fast || self.worker.node.notifications.wants_misses();
+        let Some(view) = self.view.as_ref().filter(|_| !is_observed) else {
             return (next, None);
-        }
+        };
+        let first_group = view.group.id();
         let mut last = None;
         while encoder.position() < FLUSH_BYTES {
             let mut replicas = LocalReplicas::among(self.group_replicas);
@@ -42,10 +43,13 @@ impl Reads<'_> {
                 let (command, id) = locate(request.args(at))?;
                 let group = self.group_replicas.get(&id)?;
                 let replica = group.standing().leads().then(|| replicas.add(id))??;
-                FastRead::new(at, command, replica)
+                let mut read = FastRead::new(at, command, replica)?;
+                read.is_prefetched = id == first_group && at < self.prefetched;
+                Some(read)
             };
             let end = request.requests.len().min(next + PLANNED_READS);
-            let reads = Vec::from_iter((next..end).map_while(plan));
+            let mut reads = Vec::with_capacity(end - next);
+            reads.extend((next..end).map_while(plan));
             if replicas.groups().nth(1).is_none() {
                 break;
             }

@@ -34,6 +34,7 @@ struct LocalReplica<'a> {
 pub(super) struct FastRead {
     pub(super) request: usize,
     pub(super) command: CommandRef,
+    pub(super) is_prefetched: bool,
     handler: ReadHandler,
     /// The position of its replica.
     replica: usize,
@@ -108,6 +109,7 @@ impl FastRead {
             Handler::Read(handler) if command.has(Flag::Fast) => Some(Self {
                 request,
                 command,
+                is_prefetched: false,
                 handler,
                 replica,
             }),
@@ -163,7 +165,9 @@ impl<'v> HeldStates<'v> {
 
     fn prefetch(&self, reads: &[FastRead], request: &ProposalRequest) {
         for (replica, (_, context)) in self.0.iter().enumerate() {
-            let own = reads.iter().filter(|it| it.replica == replica);
+            let own = reads
+                .iter()
+                .filter(|it| it.replica == replica && !it.is_prefetched);
             let keys =
                 own.filter_map(|it| request.args(it.request).get(it.command.likely_key_index()));
             (context.keyspace).prefetch(keys.map(|key| (context.database, key)));

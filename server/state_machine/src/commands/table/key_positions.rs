@@ -99,8 +99,13 @@ impl Keys {
 
     /// Returns the indexes of the keys in a request; none if the request has fewer than it
     /// specifies.
+    #[inline]
     pub fn indexes(self, args: Args<'_>) -> impl Iterator<Item = usize> + use<> {
-        let (apart, range, step) = self.find(args);
+        // A request is asked several times on its way, and most have one key.
+        let (apart, range, step) = match self == Self::FIRST {
+            true => ((args.len() > 1).then_some(1), 0..0, 1),
+            false => self.find(args),
+        };
         apart.into_iter().chain(range.step_by(step))
     }
 
