@@ -55,7 +55,7 @@ impl UserNames {
     pub fn set(&mut self, name: &str) {
         self.0.clear();
         let end = name.floor_char_boundary(NAME_BYTES_MAX);
-        self.0.extend(&name.as_bytes()[..end]);
+        self.0.extend_from_slice_copy(&name.as_bytes()[..end]);
     }
 
     /// Returns the names.
