@@ -81,14 +81,25 @@ struct Fitter<'a, G> {
 /// Returns the longest prefix of a proposal's items that may join a batch.
 #[must_use]
 pub fn fit(groups: &impl GroupAccess, request: &ProposalRequest) -> BatchFit {
+    fit_routed(groups, request, &[])
+}
+
+/// Like [`fit()`], for a caller that has routed items already. `routed` has the group of all keys of each,
+/// if it knows one.
+#[must_use]
+pub fn fit_routed(
+    groups: &impl GroupAccess,
+    request: &ProposalRequest,
+    routed: &[Option<GroupId>],
+) -> BatchFit {
     let (mut fitter, mut fit) = (Fitter::new(groups), BatchFit::default());
     if groups.level().lacks(Feature::TRANSACTION_BATCHES) || !groups.uses(Optimization::Batches) {
         return fit;
     }
     fit.key_groups.reserve(request.items.len().max(USUAL_KEYS));
-    for item in &request.items {
-        let keys = fit.key_groups.len();
-        if fitter.add(request, item, &mut fit).is_none() {
+    for (at, item) in request.items.iter().enumerate() {
+        let (keys, group) = (fit.key_groups.len(), routed.get(at).copied().flatten());
+        if fitter.add(request, item, group, &mut fit).is_none() {
             fit.key_groups.truncate(keys);
             break;
         }
@@ -122,7 +133,7 @@ impl BatchClass {
     ) -> bool {
         let mut fitter = Fitter::new(groups);
         keys.all(|key| {
-            fitter.place(key).is_some_and(|it| {
+            fitter.place(key, None).is_some_and(|it| {
                 Some(it.within) == self.within && (!it.is_far || self.far.contains(&it.group))
             })
         })
@@ -142,14 +153,17 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
     }
 
     /// `None` if no batch may use the key.
-    fn place(&mut self, key: &[u8]) -> Option<KeyPlace> {
+    fn place(&mut self, key: &[u8], routed: Option<GroupId>) -> Option<KeyPlace> {
         let (groups, policies) = (self.groups, self.policies.as_deref());
         let is_fed = policies.is_some_and(|it| it.concerns_feed(key));
         if is_fed && policies?.needs_lone_item(key, groups.level().has(Feature::ITEMIZED_BATCHES)) {
             return None;
         }
-        let group =
-            (self.routes.as_ref()).map_or(Some(ROOT_GROUP), |it| it.target_of(key).group())?;
+        let group = match (routed, &self.routes) {
+            (Some(group), _) => group,
+            (None, Some(routes)) => routes.target_of(key).group()?,
+            (None, None) => ROOT_GROUP,
+        };
         let ask = || (!groups.seems_lost(group)).then(|| groups.distance(group));
         let distance = (*self.distances.entry(group).or_insert_with(ask))?;
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
@@ -163,7 +177,13 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
     }
 
     /// Adds the next item to `fit`, or returns `None` and changes only its `key_groups`.
-    fn add(&mut self, request: &ProposalRequest, item: &Item, fit: &mut BatchFit) -> Option<()> {
+    fn add(
+        &mut self,
+        request: &ProposalRequest,
+        item: &Item,
+        routed: Option<GroupId>,
+        fit: &mut BatchFit,
+    ) -> Option<()> {
         if matches!(item, Item::Transaction(it) if !it.watched.is_empty()) {
             return None;
         }
@@ -192,7 +212,7 @@ impl<'a, G: GroupAccess> Fitter<'a, G> {
                     is_far,
                     is_fed,
                     within,
-                } = self.place(key)?;
+                } = self.place(key, routed)?;
                 has_fed_key |= is_fed;
                 fit.key_groups.push(group);
                 self.has_mixed_rules |= *self.within.get_or_insert(within) != within;

@@ -43,7 +43,7 @@ mod waits;
 
 pub use access::{Distance, GroupAccess, Release};
 pub use census::{Census, HAS_OPEN_KEYS};
-pub use fit::{BatchClass, BatchFit, MAX_BATCH_STEPS, fit};
+pub use fit::{BatchClass, BatchFit, MAX_BATCH_STEPS, fit, fit_routed};
 pub use hints::ScriptHints;
 pub use joint::{Round, RoundWork};
 pub use lane::{Lanes, NodeAccess, ReleaseWatch, Report, Submitter, Turn};

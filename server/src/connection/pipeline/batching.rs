@@ -10,10 +10,11 @@ use bailiwick_cluster::routing::Route;
 use bailiwick_frame::Args;
 use bailiwick_group::group::ROOT_GROUP;
 use bailiwick_group::proposal::{Item, ProposalRequest, Target};
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
     CommandRef, Flag, Handler, Keys, ScriptCall, is_staged_key, lookup,
 };
-use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, fit};
+use bailiwick_transaction::{BatchFit, MAX_BATCH_STEPS, fit_routed};
 
 use super::sent_scripts::SentScripts;
 use super::{Gatherer, is_multi};
@@ -42,11 +43,12 @@ impl Gatherer<'_> {
             return None;
         }
         let gathered = request.items.len();
-        let least_items = self.add_batchable(request, at);
+        let mut routed = vec![None; gathered];
+        let least_items = self.add_batchable(request, at, &mut routed);
         if let Some(forecast) = self.reply_room.forecast(self.caller, request) {
             request.items.truncate(forecast.items.max(gathered));
         }
-        let Some(fit) = self.trim_to_fit(request, least_items) else {
+        let Some(fit) = self.trim_to_fit(request, least_items, &routed) else {
             request.items.truncate(gathered);
             return None;
         };
@@ -101,8 +103,13 @@ impl Gatherer<'_> {
     }
 
     /// Adds items from `at` on. Returns how many a batch needs to be worth its commits: the group has
-    /// to change twice, or an item has to span groups.
-    fn add_batchable(&mut self, request: &mut ProposalRequest, mut at: usize) -> usize {
+    /// to change twice, or an item has to span groups. `routed` gets the group of each that has only one.
+    fn add_batchable(
+        &mut self,
+        request: &mut ProposalRequest,
+        mut at: usize,
+        routed: &mut Vec<Option<GroupId>>,
+    ) -> usize {
         let (mut least_items, mut changes, mut sent) = (usize::MAX, 0, SentScripts::default());
         let mut last = Route::To(request.target);
         if !(request.items.iter()).all(|it| self.suits_batch(request, it, &mut sent)) {
@@ -112,6 +119,11 @@ impl Gatherer<'_> {
             .requests
             .len()
             .min(at + self.routing.resumption.look_ahead);
+        // A child without a home is read in one group, and written in another.
+        let has_children = self
+            .routes
+            .is_some_and(|it| it.view().children().has_rules());
+        routed.reserve(end - at);
         while at < end
             && let Some((item, route)) = self.item_at(request, at)
             && !matches!(route, Route::To(Target::Open(_)))
@@ -126,6 +138,10 @@ impl Gatherer<'_> {
             }
             (at, last) = (item.requests().end, route);
             request.items.push(item);
+            routed.push(match route {
+                Route::To(target) if !has_children => target.group(),
+                _ => None,
+            });
         }
         least_items
     }
@@ -170,6 +186,7 @@ impl Gatherer<'_> {
         &mut self,
         request: &mut ProposalRequest,
         least_items: usize,
+        routed: &[Option<GroupId>],
     ) -> Option<BatchFit> {
         let resumption = &mut self.routing.resumption;
         resumption.look_ahead = MAX_BATCH_STEPS.min(2 * resumption.look_ahead);
@@ -185,7 +202,11 @@ impl Gatherer<'_> {
                 return None;
             }
             request.items.truncate(count);
-            match fit(&NodeGroups::new(&self.caller.worker, request), request) {
+            match fit_routed(
+                &NodeGroups::new(&self.caller.worker, request),
+                request,
+                routed,
+            ) {
                 fit if fit.items == count => return Some(fit),
                 fit => fitting = fit.items,
             }
