@@ -194,7 +194,7 @@ impl World {
     }
 
     fn advance(&mut self, upload: &mut Upload) -> bool {
-        let outcome = upload.advance(&mut self.log, Some(&Users::new()), KEEP);
+        let outcome = upload.advance(&mut self.log, &|| Some(Users::new()), KEEP);
         upload.await_snapshot();
         outcome.is_ok()
     }
@@ -250,6 +250,48 @@ fn no_damaged_object_is_restored_and_verify_knows_what_is_left() {
     }
 }
 
+/// A log whose user gets another password just before each seal.
+struct ChangingUser<'a>(&'a mut ModelLog, &'a Mutex<Users>);
+
+impl StreamSource for ChangingUser<'_> {
+    fn seal(&mut self, at_least: Moment) -> Result<Head, Error> {
+        let password = self.0.now_ms.to_string();
+        self.1.lock().insert("app".to_owned(), password);
+        self.0.seal(at_least)
+    }
+
+    fn read(&mut self, index: u64) -> Option<&EntryRun> {
+        self.0.read(index)
+    }
+
+    fn time_of(&mut self, index: u64) -> Option<i64> {
+        self.0.time_of(index)
+    }
+
+    fn has_other_members(&self) -> bool {
+        self.0.has_other_members()
+    }
+
+    fn snapshot(&self) -> SnapshotJob {
+        self.0.snapshot()
+    }
+}
+
+#[test]
+fn a_sealed_moment_has_all_earlier_changes_of_users() {
+    let (mut world, users) = (World::new(), Mutex::default());
+    let mut upload = world.upload();
+    for _ in 0..3 {
+        world.log.write();
+        let source = &mut ChangingUser(&mut world.log, &users);
+        let read_users = || Some(users.lock().clone());
+        upload.advance(source, &read_users, KEEP).unwrap();
+        upload.await_snapshot();
+        let restored = world.catalog().unwrap().users(Moment(world.log.now_ms));
+        assert_eq!(restored.unwrap(), *users.lock());
+    }
+}
+
 #[test]
 fn lost_users_are_never_replaced_by_those_of_another_moment() {
     let (mut world, mut past) = (World::new(), Vec::new());
@@ -258,7 +300,7 @@ fn lost_users_are_never_replaced_by_those_of_another_moment() {
         world.log.write();
         world
             .upload()
-            .advance(&mut world.log, Some(&users), KEEP)
+            .advance(&mut world.log, &|| Some(users.clone()), KEEP)
             .unwrap();
         past.push((Moment(world.log.now_ms), users));
     }

@@ -288,7 +288,7 @@ impl Upload {
     pub fn advance(
         &mut self,
         source: &mut dyn StreamSource,
-        users: Option<&Users>,
+        read_users: &dyn Fn() -> Option<Users>,
         keep: Duration,
     ) -> Result<u64, Error> {
         if self.inventory.take_doubt() {
@@ -299,6 +299,8 @@ impl Upload {
             return Ok(head.index);
         }
         head = self.ownership.succeed(source, head)?;
+        // Only after the seal, or its moment could lack a change that was acknowledged before it.
+        let users = read_users();
         let rest = self.sharing.as_ref().map_or(Duration::ZERO, |it| it.rest);
         head.mark = Some(self.ownership.mark(head.sealed, rest));
         self.review(source, &head)?;
@@ -322,7 +324,7 @@ impl Upload {
         if let Some(loss) = current.finish_check(head.sealed) {
             (self.loss, self.safe) = (Some((head.sealed, loss)), None);
         }
-        if let Some(users) = users {
+        if let Some(users) = &users {
             current.tend_users(users, head.sealed)?;
         }
         head.users = current.users.0;

@@ -14,7 +14,9 @@ fn with_past() -> (World, Vec<(Moment, Users)>) {
         let users = Users::from([("app".to_owned(), (round / 4).to_string())]);
         world.log.now_ms += 5000;
         world.log.write();
-        upload.advance(&mut world.log, Some(&users), KEEP).unwrap();
+        upload
+            .advance(&mut world.log, &|| Some(users.clone()), KEEP)
+            .unwrap();
         upload.await_snapshot();
         past.push((upload.safe().unwrap(), users));
     }

@@ -106,8 +106,8 @@ impl SharingNode {
                 log.now_ms += pause_ms;
                 upload.share_heads(Some(self.sharing.clone()));
                 let run = move || {
-                    let users = (id == 0).then(Users::new);
-                    let _may_fail = upload.advance(log, users.as_ref(), 1000 * KEEP);
+                    let users = || (id == 0).then(Users::new);
+                    let _may_fail = upload.advance(log, &users, 1000 * KEEP);
                     upload.await_snapshot();
                 };
                 threads::spawn_scoped(scope, "backup-upload", run).unwrap();

@@ -248,7 +248,7 @@ impl ModelCluster {
                 };
                 errors.extend(
                     upload
-                        .advance(&mut source, (id == 0).then_some(users), KEEP)
+                        .advance(&mut source, &|| (id == 0).then(|| users.clone()), KEEP)
                         .err(),
                 );
                 upload.await_snapshot();

@@ -406,7 +406,8 @@ impl UploadLoop {
                 setup.identity.clone(),
             ),
         };
-        let users = (self.id == StreamId::ROOT).then(|| setup.users.definitions());
+        let is_root = self.id == StreamId::ROOT;
+        let read_users = || is_root.then(|| setup.users.definitions());
         let interval = setup.settings.lock().interval;
         upload.set_schedule(interval, is_last);
         let writer = setup.node_heads[target]
@@ -431,7 +432,7 @@ impl UploadLoop {
         self.upload
             .insert((target, upload))
             .1
-            .advance(&mut self.source, users.as_ref(), keep)
+            .advance(&mut self.source, &read_users, keep)
     }
 
     /// Entries are read before this is asked, and a rule binds a group before its keys are in the log.
