@@ -25,7 +25,7 @@ pub(super) fn run(
     caller: &Caller,
     pass: &mut Pass<'_>,
     max_items: usize,
-    meter: Option<&mut Meter>,
+    mut meter: Option<&mut Meter>,
 ) {
     let session = &caller.session;
     if caller.needs_attention()
@@ -35,7 +35,7 @@ pub(super) fn run(
     {
         return;
     }
-    let last = match meter {
+    let last = match meter.as_deref_mut() {
         _ if !pass.request.items.is_empty() => gather(caller, pass, max_items),
         _ if session.reply_mode != ReplyMode::On => None,
         // Two loops, so that nodes that do not count pay nothing for it.
@@ -44,6 +44,37 @@ pub(super) fn run(
             meter.count(routes, command, args, bytes);
         }),
     };
+    if let Some(command) = last {
+        caller.note_command(command);
+    }
+    if pass.routes.is_some() && pass.request.items.is_empty() && session.reply_mode == ReplyMode::On
+    {
+        read_alternating(caller, pass, meter);
+    }
+}
+
+/// Continues a run of reads that has come to another group.
+// As a part of `read`, it would cost a pipelined GET on one group 3 %.
+#[inline(never)]
+fn read_alternating(caller: &Caller, pass: &mut Pass<'_>, mut meter: Option<&mut Meter>) {
+    let (request, outcome) = (&*pass.request, &mut *pass.outcome);
+    let Some(routes) = (pass.routes.as_ref()).filter(|_| pass.next + 1 < request.requests.len())
+    else {
+        return;
+    };
+    let quota = outcome.room.patient_quota();
+    let (reached, last) = pass.reads.run_alternating(
+        (caller.session.database, request, pass.next),
+        &mut Encoder::limited(&mut outcome.replies, caller.session.protocol, &quota),
+        |args| simple_read(caller, routes, args),
+        |command, error, out| caller.note_failure(command, error, out),
+        |command, args, reply_bytes| {
+            if let Some(meter) = &mut meter {
+                meter.count(Some(routes), command, args, reply_bytes);
+            }
+        },
+    );
+    pass.next = reached;
     if let Some(command) = last {
         caller.note_command(command);
     }
@@ -59,31 +90,17 @@ fn read(
 ) -> Option<CommandRef> {
     let (request, outcome) = (&*pass.request, &mut *pass.outcome);
     let (routes, quota) = (pass.routes.as_ref(), outcome.room.patient_quota());
-    let (database, protocol) = (caller.session.database, caller.session.protocol);
-    let encoder = &mut Encoder::limited(&mut outcome.replies, protocol, &quota);
-    let fail = |command, error: &_, out: &mut _| caller.note_failure(command, error, out);
     let (reached, last) = pass.reads.run_fast(
-        (database, request, pass.next),
-        encoder,
+        (caller.session.database, request, pass.next),
+        &mut Encoder::limited(&mut outcome.replies, caller.session.protocol, &quota),
         // A call would cost a pipelined GET 8 %.
         #[inline(always)]
         |group, args| simple_command(caller, routes, group.into(), args),
-        fail,
+        |command, error, out| caller.note_failure(command, error, out),
         |command, args, reply_bytes| count(routes, command, args, reply_bytes),
     );
     pass.next = reached;
-    let Some(routes) = routes.filter(|_| reached + 1 < request.requests.len()) else {
-        return last;
-    };
-    let (reached, later) = pass.reads.run_alternating(
-        (database, request, reached),
-        encoder,
-        |args| simple_read(caller, routes, args),
-        fail,
-        |command, args, reply_bytes| count(Some(routes), command, args, reply_bytes),
-    );
-    pass.next = reached;
-    later.or(last)
+    last
 }
 
 /// Adds requests to the proposal, and returns the last command.
@@ -113,7 +130,10 @@ fn simple_command(
     target: Target,
     args: Args<'_>,
 ) -> Option<CommandRef> {
-    let command = allowed_command(caller, args)?;
+    let command = lookup_simple(args)?;
+    if needs_admission(caller, command, args) {
+        return None;
+    }
     let is_here = match routes {
         None => target == ROOT_GROUP.into(),
         Some(routes) => routes.of(&command, args) == Route::To(target),
@@ -124,21 +144,21 @@ fn simple_command(
 /// Returns the command and the group of a request if it is a simple, allowed and fast read of one group.
 #[inline(always)]
 fn simple_read(caller: &Caller, routes: &Routes, args: Args<'_>) -> Option<(CommandRef, GroupId)> {
-    let command =
-        allowed_command(caller, args).filter(|it| it.has(Flag::Fast) && !it.is_write())?;
+    let command = lookup_simple(args).filter(|it| it.has(Flag::Fast) && !it.is_write())?;
+    if needs_admission(caller, command, args) {
+        return None;
+    }
     match routes.of(&command, args) {
         Route::To(target) => Some((command, target.group()?)),
         _ => None,
     }
 }
 
+/// Other threads may change the node's conditions and the user's rules at any time.
 #[inline(always)]
-fn allowed_command(caller: &Caller, args: Args<'_>) -> Option<CommandRef> {
-    let (command, user) = (lookup_simple(args)?, &caller.session.login.user);
-    // Other threads may change the node's conditions and the user's rules at any time.
-    let is_held =
-        caller.node.attention.any() || !user.is_free() && is_denied(caller, command, args);
-    (!is_held).then_some(command)
+fn needs_admission(caller: &Caller, command: CommandRef, args: Args<'_>) -> bool {
+    let user = &caller.session.login.user;
+    caller.node.attention.any() || !user.is_free() && is_denied(caller, command, args)
 }
 
 /// Out of line, so that the loops stay small.
