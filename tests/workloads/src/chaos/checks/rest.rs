@@ -1,5 +1,8 @@
 //! Liveness: without faults and clients, a cluster becomes healthy and finishes all its work.
 
+use std::thread;
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::in_map;
@@ -18,6 +21,10 @@ const UNFINISHED: [&str; 5] = [
     "transactions_unconfirmed",
 ];
 
+/// The probes may commit in two phases, and their verdicts are forgotten 20 ms later. A look before that
+/// would always find them unfinished.
+const AFTER_PROBES: Duration = Duration::from_millis(100);
+
 /// Waits until all nodes are healthy and serve all homes, and no lock, move or planned step remains.
 pub(crate) fn await_rest(context: &Context) -> Result<()> {
     // A key stays in each home, since the removal of an empty child would be new work.
@@ -26,6 +33,7 @@ pub(crate) fn await_rest(context: &Context) -> Result<()> {
         on_each_node(context, |node| {
             probe(&mut caller_of(context, node), &probes)
         })?;
+        thread::sleep(AFTER_PROBES);
         on_each_node(context, |node| inspect(&mut caller_of(context, node))).map(drop)
     })
 }
