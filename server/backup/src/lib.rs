@@ -11,7 +11,7 @@
 //! A `fork` records that a copy of a
 //! node has taken over the backup. `clocks` relates moments to wall time. An `inventory` has the objects
 //! that an upload relies on, and an `audit` looks for those of earlier moments. A `tenure` shows which
-//! cluster has uploaded a moment.
+//! cluster has uploaded a moment. A `user_history` has the users of the moments between two uploads.
 //!
 //! Not here: nodes. They provide a [`upload::StreamSource`], and decide who uploads.
 
@@ -38,6 +38,7 @@ mod tenure;
 #[cfg(test)]
 mod tests;
 pub mod upload;
+pub mod user_history;
 pub mod verify;
 pub mod writer;
 

@@ -194,7 +194,7 @@ impl World {
     }
 
     fn advance(&mut self, upload: &mut Upload) -> bool {
-        let outcome = upload.advance(&mut self.log, &|| Some(Users::new()), KEEP);
+        let outcome = upload.advance(&mut self.log, &|| Some(Users::new().into()), KEEP);
         upload.await_snapshot();
         outcome.is_ok()
     }
@@ -284,7 +284,7 @@ fn a_sealed_moment_has_all_earlier_changes_of_users() {
     for _ in 0..3 {
         world.log.write();
         let source = &mut ChangingUser(&mut world.log, &users);
-        let read_users = || Some(users.lock().clone());
+        let read_users = || Some(users.lock().clone().into());
         upload.advance(source, &read_users, KEEP).unwrap();
         upload.await_snapshot();
         let restored = world.catalog().unwrap().users(Moment(world.log.now_ms));
@@ -300,7 +300,7 @@ fn lost_users_are_never_replaced_by_those_of_another_moment() {
         world.log.write();
         world
             .upload()
-            .advance(&mut world.log, &|| Some(users.clone()), KEEP)
+            .advance(&mut world.log, &|| Some(users.clone().into()), KEEP)
             .unwrap();
         past.push((Moment(world.log.now_ms), users));
     }

@@ -33,6 +33,7 @@ use crate::layout::{Head, Manifest, StreamId, UploaderId, Users};
 use crate::moment::Moment;
 use crate::repository::Repository;
 pub use crate::tenure::NodeDirectories;
+use crate::user_history::UserHistory;
 use crate::writer::{GenerationWriter, SnapshotSource, claim};
 use branch::{Branch, time_of_last};
 pub use check::WrittenHead;
@@ -137,6 +138,8 @@ struct Current {
     users: (Moment, Option<Users>),
     /// The moment of the object before it.
     previous_users: Moment,
+    /// Changes of users up to this moment are uploaded, or are not this generation's to record.
+    users_until: Moment,
     has_lost_users: bool,
     check: BackupCheck,
     running: Option<JoinHandle<Result<(Moment, u64), Error>>>,
@@ -288,7 +291,7 @@ impl Upload {
     pub fn advance(
         &mut self,
         source: &mut dyn StreamSource,
-        read_users: &dyn Fn() -> Option<Users>,
+        read_users: &dyn Fn() -> Option<UserHistory>,
         keep: Duration,
     ) -> Result<u64, Error> {
         if self.inventory.take_doubt() {
@@ -540,6 +543,7 @@ impl Upload {
             current.writer.put_reference(generation, index, from)?;
             (current.next, current.is_branch) = (index + 1, true);
             current.check.is_inherited = true;
+            current.users_until = from.max(self.safe.unwrap_or_default());
         } else if let Some(born) = born {
             current.writer.put_head(&empty_head)?;
             // Before its first entry, any other group is empty.
@@ -551,6 +555,7 @@ impl Upload {
             let from = from.max(self.ownership.first_own_moment());
             current.writer.put_origin(from)?;
             (current.next, current.snapshot) = (1, Some((born, 0)));
+            current.users_until = from;
         }
         Ok(current)
     }
@@ -587,7 +592,7 @@ fn resume(
         let manifest: Manifest = generation.repository.get_json(&generation.name(snapshot))?;
         current.snapshot = Some((snapshot.moment, manifest.bytes));
     }
-    current.users.0 = head.users;
+    (current.users.0, current.users_until) = (head.users, head.sealed);
     current.floor_ms = head.sealed.0 + 1;
     // Each entry has a byte at least.
     current.log_bytes = index - snapshot.index;
@@ -608,6 +613,7 @@ impl Current {
             log_bytes: 0,
             users: (Moment(0), None),
             previous_users: Moment(0),
+            users_until: now,
             has_lost_users: false,
             check: BackupCheck::new(),
             running: None,
@@ -657,8 +663,8 @@ impl Current {
         Some(delayed)
     }
 
-    /// Writes the users if they have changed, or if the target has lost them.
-    fn tend_users(&mut self, users: &Users, now: Moment) -> Result<(), Error> {
+    /// Writes each new version of the users, and the last one again if the target has lost it.
+    fn tend_users(&mut self, history: &UserHistory, now: Moment) -> Result<(), Error> {
         if self.has_lost_users {
             // Under their old name they serve the moments since. New ones follow in any case, since
             // the damaged object may be a later one of another uploader.
@@ -667,10 +673,14 @@ impl Current {
             }
             (self.users.1, self.has_lost_users) = (None, false);
         }
-        if self.users.1.as_ref() != Some(users) && self.users.0 < now {
-            self.writer.put_users(now, self.users.0, users)?;
-            (self.previous_users, self.users) = (self.users.0, (now, Some(users.clone())));
+        for moment in history.moments(self.users_until, now) {
+            let users = history.at(moment);
+            if self.users.1.as_ref() != Some(&users) && self.users.0 < moment {
+                self.writer.put_users(moment, self.users.0, &users)?;
+                (self.previous_users, self.users) = (self.users.0, (moment, Some(users)));
+            }
         }
+        self.users_until = now;
         Ok(())
     }
 

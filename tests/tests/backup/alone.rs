@@ -386,3 +386,29 @@ fn a_cache_is_backed_up_and_a_user_with_few_rights_gets_no_snapshot() {
         expect_tool(&["restore", backup, "--rdb", &file], 0, "2 keys");
     }
 }
+
+#[test]
+fn each_moment_between_two_uploads_has_its_own_users() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let launch = Launch::unsynced().unwrap().args(["--backup-to", &target]);
+    let node = launch.start().unwrap();
+    let client = &mut node.lines();
+    client.run_all(&["SET key value"]);
+    let mut past = Vec::new();
+    for change in [
+        "ACL SETUSER old on >first",
+        "ACL SETUSER app on >first",
+        "ACL SETUSER app resetpass >second",
+        "ACL DELUSER old",
+    ] {
+        client.run_all(&[change]);
+        past.push((moment(client), client.call("ACL LIST")));
+    }
+    client.run_all(&["ACL SETUSER later"]);
+    for (at, users) in past {
+        await_moment(&[&target], &at);
+        let restored = restored_node(&[&target, "--at", &at], 0);
+        assert_eq!(restored.lines().call("ACL LIST"), users);
+    }
+}

@@ -15,7 +15,7 @@ fn with_past() -> (World, Vec<(Moment, Users)>) {
         world.log.now_ms += 5000;
         world.log.write();
         upload
-            .advance(&mut world.log, &|| Some(users.clone()), KEEP)
+            .advance(&mut world.log, &|| Some(users.clone().into()), KEEP)
             .unwrap();
         upload.await_snapshot();
         past.push((upload.safe().unwrap(), users));

@@ -29,7 +29,7 @@ impl ModelNode {
         }
         let outcome = self
             .upload
-            .advance(&mut self.log, &|| Some(Users::new()), KEEP);
+            .advance(&mut self.log, &|| Some(Users::new().into()), KEEP);
         self.upload.await_snapshot();
         outcome
     }

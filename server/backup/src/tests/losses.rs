@@ -11,7 +11,7 @@ fn check(world: &mut World, upload: &mut Upload) {
 
 /// No snapshot is due by its age, which would hide a missing repair.
 fn round(world: &mut World, upload: &mut Upload) {
-    let _may_fail = upload.advance(&mut world.log, &|| Some(Users::new()), 1000 * KEEP);
+    let _may_fail = upload.advance(&mut world.log, &|| Some(Users::new().into()), 1000 * KEEP);
     upload.await_snapshot();
 }
 
@@ -129,7 +129,7 @@ fn pruning_failures_and_a_second_uploader_are_not_taken_for_losses() {
             world.log.write();
             let upload = &mut uploads[random.usize(..2)];
             upload.request_check();
-            let _may_fail = upload.advance(&mut world.log, &|| Some(Users::new()), KEEP);
+            let _may_fail = upload.advance(&mut world.log, &|| Some(Users::new().into()), KEEP);
             // The check is running.
             let limit = Moment(world.log.now_ms).before(KEEP);
             let prune = |it| retention::prune(&it, &[StreamId::ROOT], limit);

@@ -106,7 +106,7 @@ impl SharingNode {
                 log.now_ms += pause_ms;
                 upload.share_heads(Some(self.sharing.clone()));
                 let run = move || {
-                    let users = || (id == 0).then(Users::new);
+                    let users = || (id == 0).then(Default::default);
                     let _may_fail = upload.advance(log, &users, 1000 * KEEP);
                     upload.await_snapshot();
                 };

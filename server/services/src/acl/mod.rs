@@ -12,9 +12,11 @@ mod log;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::user_history::{EarlierRules, UserChanges, UserHistory};
 use bailiwick_state_machine::acl::{DEFAULT_USER, Rules, User};
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::Mutex;
@@ -38,6 +40,10 @@ pub struct Users {
     /// Held while the file is written.
     saving: Mutex<()>,
     on_change: Box<dyn Fn(&Revoked) + Send + Sync>,
+    /// Gives a change its moment; unset while the node loads its users.
+    clock: OnceLock<Box<dyn Fn() -> Moment + Send + Sync>>,
+    /// Only locked after `by_name`, if both are.
+    changes: Mutex<UserChanges>,
     /// Recent denials.
     pub log: Mutex<AclLog>,
 }
@@ -57,6 +63,7 @@ pub struct Revoked {
 struct UserEditor<'a> {
     by_name: &'a mut BTreeMap<String, Arc<User>>,
     revoked: Revoked,
+    earlier: EarlierRules,
     logs_out: bool,
 }
 
@@ -75,6 +82,8 @@ impl Users {
             cluster_version: AtomicU64::new(0),
             saving: Mutex::default(),
             on_change,
+            clock: OnceLock::new(),
+            changes: Mutex::default(),
             log: Mutex::default(),
         }
     }
@@ -164,9 +173,29 @@ impl Users {
 
     /// The rules of each user, as text.
     pub fn definitions(&self) -> Definitions {
-        let all = self.all().into_iter();
-        all.map(|user| (user.name.clone(), user.rules().to_string()))
-            .collect()
+        self.history().latest
+    }
+
+    /// Keeps the changes from now on for backups, with the moments of this clock.
+    pub(crate) fn record_changes(&self, clock: Box<dyn Fn() -> Moment + Send + Sync>) {
+        self.clock.get_or_init(|| clock);
+    }
+
+    /// The users, with the changes that no backup has yet.
+    pub(crate) fn history(&self) -> UserHistory {
+        let (rules, changes) = {
+            let by_name = self.by_name.lock();
+            let rules = by_name.iter().map(|it| (it.0.clone(), it.1.rules()));
+            (Vec::from_iter(rules), self.changes.lock().clone())
+        };
+        let latest = rules.into_iter().map(|it| (it.0, it.1.to_string()));
+        let latest = latest.collect();
+        UserHistory { latest, changes }
+    }
+
+    /// Drops the changes up to a moment that the backup has.
+    pub(crate) fn forget_changes_until(&self, uploaded: Moment) {
+        self.changes.lock().forget_until(uploaded);
     }
 
     /// Replaces all users by a version of the cluster's. `in_force` is the version before it, if any.
@@ -201,9 +230,14 @@ impl Users {
         let mut editor = UserEditor {
             by_name: &mut by_name,
             revoked: Revoked::default(),
+            earlier: EarlierRules::new(),
             logs_out: false,
         };
         let (outcome, revoked) = (change(&mut editor), editor.revoked);
+        // Under the lock, so that a reader has all changes whose moments precede its seal.
+        if let Some(clock) = self.clock.get().filter(|_| !editor.earlier.is_empty()) {
+            self.changes.lock().push(clock(), editor.earlier);
+        }
         drop(by_name);
         if revoked != Revoked::default() {
             (self.on_change)(&revoked);
@@ -215,6 +249,7 @@ impl Users {
 impl UserEditor<'_> {
     fn set(&mut self, name: &str, rules: Rules) {
         let Some(user) = self.by_name.get(name) else {
+            self.earlier.entry(name.to_owned()).or_insert(None);
             self.by_name
                 .insert(name.to_owned(), Arc::new(User::new(name, rules)));
             return;
@@ -230,6 +265,8 @@ impl UserEditor<'_> {
             self.revoked.logged_out.insert(name.to_owned());
         }
         self.revoked.changed.insert(name.to_owned());
+        let earlier = self.earlier.entry(name.to_owned());
+        earlier.or_insert_with(|| Some(before.to_string()));
         user.set_rules(rules);
     }
 
@@ -238,6 +275,8 @@ impl UserEditor<'_> {
         self.by_name.retain(|name, user| {
             let stays = name == DEFAULT_USER || is_kept(name);
             if !stays {
+                let earlier = self.earlier.entry(name.clone());
+                earlier.or_insert_with(|| Some(user.rules().to_string()));
                 user.set_rules(Rules::default());
                 self.revoked.logged_out.insert(name.clone());
             }

@@ -70,6 +70,14 @@ pub fn undo_moment(core: &NodeCore) -> RecoveryPoint {
     point
 }
 
+/// The moment that an entry of the root group would get now. What follows from it is not earlier.
+pub(super) fn moment_of_change(core: &NodeCore) -> Moment {
+    let clock = CausalClock::of_process();
+    let moment_ms = clock.moment_at(core.group().map_or(0, |it| it.now_ms()));
+    clock.raise(moment_ms);
+    Moment(moment_ms)
+}
+
 /// Rises with each moment that is handed out, which even an idle backup should reach soon.
 pub(super) fn undo_moment_count() -> u64 {
     UNDO_MOMENTS.load(Ordering::Relaxed)

@@ -248,7 +248,11 @@ impl ModelCluster {
                 };
                 errors.extend(
                     upload
-                        .advance(&mut source, &|| (id == 0).then(|| users.clone()), KEEP)
+                        .advance(
+                            &mut source,
+                            &|| (id == 0).then(|| users.clone().into()),
+                            KEEP,
+                        )
                         .err(),
                 );
                 upload.await_snapshot();

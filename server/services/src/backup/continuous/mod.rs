@@ -36,6 +36,7 @@ use serde::{Deserialize, Serialize};
 
 use super::capture::Captures;
 use crate::acl::Users;
+use crate::backup::streams::moment_of_change;
 use supervisor::BackupSupervisor;
 use uploader::RoundWaiter;
 
@@ -138,7 +139,8 @@ impl Backups {
         users: Arc<Users>,
         settings: impl Fn() -> BackupSettings + Send + 'static,
     ) {
-        let this = self.clone();
+        let (this, clock_core) = (self.clone(), core.clone());
+        users.record_changes(Box::new(move || moment_of_change(&clock_core)));
         *self.waiters.lock() = Some(Vec::new());
         let run = move || {
             let mut supervisor = BackupSupervisor::new(core.clone(), users);

@@ -407,7 +407,7 @@ impl UploadLoop {
             ),
         };
         let is_root = self.id == StreamId::ROOT;
-        let read_users = || is_root.then(|| setup.users.definitions());
+        let read_users = || is_root.then(|| setup.users.history());
         let interval = setup.settings.lock().interval;
         upload.set_schedule(interval, is_last);
         let writer = setup.node_heads[target]
@@ -429,10 +429,12 @@ impl UploadLoop {
             upload.expect_other_member();
         }
         let keep = setup.settings.lock().keep;
-        self.upload
-            .insert((target, upload))
-            .1
-            .advance(&mut self.source, &read_users, keep)
+        let (_, upload) = self.upload.insert((target, upload));
+        let index = upload.advance(&mut self.source, &read_users, keep)?;
+        if let Some(uploaded) = upload.safe().filter(|_| is_root) {
+            setup.users.forget_changes_until(uploaded);
+        }
+        Ok(index)
     }
 
     /// Entries are read before this is asked, and a rule binds a group before its keys are in the log.
