@@ -17,6 +17,8 @@ use crate::LogIndex;
 pub(super) struct Scratch {
     pub(super) batch: LogBatch,
     records: Vec<Record>,
+    /// True if the record changes the floor of a region.
+    pub(super) moves_floor: bool,
 }
 
 impl Scratch {
@@ -24,6 +26,7 @@ impl Scratch {
         Scratch {
             batch: LogBatch::with_capacity(4),
             records: Vec::new(),
+            moves_floor: false,
         }
     }
 
@@ -65,7 +68,7 @@ impl Scratch {
     }
 
     fn add_records(&mut self, region: u64) {
-        let Scratch { batch, records } = self;
+        let Scratch { batch, records, .. } = self;
         batch
             .add_entries::<Extension>(region, records)
             .expect("an append within its bound fits into a batch");
@@ -86,6 +89,7 @@ impl Scratch {
 
     /// Voids everything that was put for the region before.
     pub(super) fn put_clean(&mut self, region: u64) {
+        self.moves_floor = true;
         self.batch.add_command(region, Command::Clean);
     }
 
@@ -96,6 +100,7 @@ impl Scratch {
 
     /// Notes that the entries up to this one are gone, even if the engine has them again.
     pub(super) fn put_floor(&mut self, region: u64, floor: LogIndex) {
+        self.moves_floor = true;
         self.put_value(region, FLOOR_KEY, &floor.0.to_le_bytes());
     }
 

@@ -198,9 +198,12 @@ impl Wal {
 
     /// The highest index that was ever compacted.
     pub(super) fn floor(&self, region: u64) -> LogIndex {
-        let stored = self.engine.get(region, &meta_key(FLOOR_KEY));
-        let bytes = stored.and_then(|stored| stored.try_into().ok());
-        LogIndex(bytes.map_or(0, u64::from_le_bytes))
+        // The lock is held while the engine is asked, or an old floor could outlast `Wal::write`.
+        *self.floors.lock().entry(region).or_insert_with(|| {
+            let stored = self.engine.get(region, &meta_key(FLOOR_KEY));
+            let bytes = stored.and_then(|stored| stored.try_into().ok());
+            LogIndex(bytes.map_or(0, u64::from_le_bytes))
+        })
     }
 
     /// The first and the last index above the floor.

@@ -38,6 +38,7 @@ mod sync_times;
 mod tests;
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -133,6 +134,8 @@ pub struct Wal {
     syncer: SyncSender<Arc<LogFile>>,
     space: Space,
     file_bytes: u64,
+    /// Copies of the floors of regions: each append needs one, and the engine is slow to ask.
+    floors: Mutex<BTreeMap<u64, LogIndex>>,
     pool: Mutex<Vec<Scratch>>,
     dir: PathBuf,
     tag: u64,
@@ -200,6 +203,7 @@ impl Wal {
             syncer,
             space: Space::new(&path, options.reserve_bytes),
             file_bytes: options.file_bytes,
+            floors: Mutex::default(),
             pool: Mutex::new(Vec::new()),
             dir: path,
             tag,
@@ -519,6 +523,9 @@ impl Wal {
         self.require_files()?;
         let writing = self.writing.read();
         let result = self.engine.write(&mut scratch.batch, sync);
+        if std::mem::take(&mut scratch.moves_floor) {
+            self.floors.lock().clear();
+        }
         drop(writing);
         self.check_failure()?;
         match result {
