@@ -37,8 +37,9 @@ use bailiwick_group::group::clock::boot_ns;
 use bailiwick_group::proposal::{Mailbox, Proposal, Recipient};
 use bailiwick_runtime::{threads, ticks};
 use bailiwick_state_machine::commands::release_lua_states;
+use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, LocalSet};
+use tokio::task::JoinHandle;
 
 pub use abandoned_waiters::AbandonedWaiters;
 use blocking_lanes::BlockingLanes;
@@ -162,10 +163,9 @@ fn run_until(node: Arc<Node>, main: impl AsyncFnOnce(Rc<Worker>)) {
             }
             linger::before_waiting(&stats);
         })
-        .build()
+        .build_local(LocalOptions::default())
         .expect("the system has room for an event queue at the start");
-    let local = LocalSet::new();
-    local.block_on(&runtime, async move {
+    runtime.block_on(async move {
         tokio::task::spawn_local(run_committer(worker.clone()));
         main(worker).await;
     });
