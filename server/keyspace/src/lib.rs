@@ -43,6 +43,7 @@ pub mod injected_bug;
 mod int_set;
 mod json;
 mod key_hash;
+pub mod key_maps;
 mod layout;
 mod ledger;
 pub mod list;

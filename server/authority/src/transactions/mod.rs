@@ -24,10 +24,11 @@ mod summary;
 mod time_floor;
 mod write_set;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use bailiwick_ids::GroupId;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_keyspace::key_maps::MapByKey;
 use bailiwick_keyspace::slot_range::covers;
 use bytes::Bytes;
 
@@ -64,7 +65,7 @@ const KEPT_LOCKS: usize = 4096;
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {
     /// Never iterated, since its order differs between replicas.
-    locks: HashMap<Bytes, TransactionId>,
+    locks: MapByKey<Bytes, TransactionId>,
     prepared: BTreeMap<TransactionId, PreparedPart>,
     /// The oldest transaction that waits for each key.
     reservations: BTreeMap<Box<[u8]>, KeyReservation>,

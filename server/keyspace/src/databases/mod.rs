@@ -91,7 +91,7 @@ pub struct Keyspace {
     fence: u64,
     /// Number of the latest restore. Like `fence`, it never falls and follows the prefixes.
     stage_id: u64,
-    creations: Box<[u32]>,
+    creations: watch::Creations,
     /// How often each database was swapped, for WATCH; empty until one is.
     swaps: Vec<u32>,
     /// Counts of the changes that WATCH ignores, by slot; empty until there is one.
@@ -147,7 +147,7 @@ impl Keyspace {
             version: 0,
             fence: 0,
             stage_id: 0,
-            creations: vec![0; CREATION_SLOTS].into(),
+            creations: watch::Creations::default(),
             swaps: Vec::new(),
             unwatched_edits: Vec::new(),
             removals: VecDeque::new(),

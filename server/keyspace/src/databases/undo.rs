@@ -338,7 +338,7 @@ impl Keyspace {
 
     fn put_counters_back(&mut self, undo: Undo) {
         if let Some(creations) = undo.all_creations {
-            self.creations = creations;
+            self.creations.copy_from_slice(&creations);
         }
         for (slot, version) in undo.creations.into_iter().rev() {
             self.creations[slot] = version;
@@ -678,17 +678,17 @@ mod tests {
         for keys in [1, 15, 16, 17, 40] {
             change(&mut keyspace, keys, b"kept");
             keyspace.keep_changes();
-            let before = (shown(&keyspace), keyspace.creations.clone());
+            let before = (shown(&keyspace), keyspace.creations.to_vec());
             change(&mut keyspace, keys + 1, b"undone");
             keyspace.roll_back();
-            assert_eq!((shown(&keyspace), keyspace.creations.clone()), before);
+            assert_eq!((shown(&keyspace), keyspace.creations.to_vec()), before);
         }
     }
 
     #[test]
     fn an_undo_takes_back_what_the_undos_within_it_have_kept() {
         let mut keyspace = filled();
-        let seen = |it: &Keyspace| (shown(it), watched(it), it.creations.clone());
+        let seen = |it: &Keyspace| (shown(it), watched(it), it.creations.to_vec());
         let before = seen(&keyspace);
         keyspace.begin_undo();
         set(&mut keyspace, 0, b"a", b"outer");

@@ -10,11 +10,34 @@
 //! An existing key may have been in another database meanwhile, so its state includes how often
 //! its database was swapped.
 
+use std::ops::{Deref, DerefMut};
+
 use super::Keyspace;
 use crate::{Entry, Stamp, Table};
 
 /// Number of slots for the creation counter; they take 16 KiB for the whole keyspace.
 pub const CREATION_SLOTS: usize = 4096;
+
+/// The counter's value for each slot. Each transaction across groups has keyspaces of its own, so the
+/// memory is only taken for the first creation.
+#[derive(Clone, Default)]
+pub(super) struct Creations(Option<Box<[u32]>>);
+
+impl Deref for Creations {
+    type Target = [u32];
+
+    #[inline]
+    fn deref(&self) -> &[u32] {
+        self.0.as_deref().unwrap_or(&[0; CREATION_SLOTS])
+    }
+}
+
+impl DerefMut for Creations {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut [u32] {
+        self.0.get_or_insert_with(|| vec![0; CREATION_SLOTS].into())
+    }
+}
 
 /// State of a key when it was watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -126,8 +126,12 @@ fn write_key(
     locked_ms: i64,
 ) {
     let (database, key) = (write.database, &*write.key);
-    remove_if_expired(ctx, write, locked_ms);
-    let present = ctx.keyspace.entry(database, key).map(Entry::stamp);
+    let found = ctx.keyspace.entry(database, key);
+    let mut present = found.map(Entry::stamp);
+    if found.is_some_and(|it| it.is_expired(locked_ms)) {
+        remove_if_expired(ctx, write, locked_ms);
+        present = ctx.keyspace.entry(database, key).map(Entry::stamp);
+    }
     let caught_up = write.entry.as_ref().and_then(|it| feeds::catch_up(ctx, it));
     match (caught_up.as_ref().or(write.entry.as_ref()), present) {
         (Some(entry), Some(stamp)) if entry.version() == 0 => {

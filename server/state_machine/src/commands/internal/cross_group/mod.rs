@@ -24,7 +24,6 @@ mod discovery;
 mod install;
 mod items;
 mod joint;
-mod key_hashing;
 mod late_waiters;
 mod lent_replies;
 mod levels;

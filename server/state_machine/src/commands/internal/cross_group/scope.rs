@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use bailiwick_authority::transactions::MANY_KEYS;
 use bailiwick_frame::Args;
 use bailiwick_ids::GroupId;
+use bailiwick_keyspace::key_maps::{MapByKey, SetOfKeys};
 
-use super::key_hashing::{MapByKey, SetOfKeys};
 use crate::commands::{Command, Keys, lookup_logged, sort_patterns};
 
 /// Number of uses of keys after the first missing one, and bytes of missing keys, at which a step is

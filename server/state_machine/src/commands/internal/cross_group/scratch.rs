@@ -12,6 +12,7 @@ use bailiwick_authority::transactions::{
 };
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_ids::{Feature, GroupId, Level};
+use bailiwick_keyspace::key_maps::{MapByKey, SetOfKeys};
 use bailiwick_keyspace::{
     AccessClock, Entry, Expiry, Keyspace, LOOK_AHEAD, NewValue, Object, Stamp, TimeShift,
 };
@@ -19,7 +20,6 @@ use bytes::Bytes;
 
 use super::calls::{run_calls, with_pin};
 use super::items::ItemRecorder;
-use super::key_hashing::{MapByKey, SetOfKeys};
 use super::lent_replies::LentReplies;
 use super::levels::TOO_NEW;
 use super::part::{ParsedPart, PartStep, usable_databases};
@@ -269,8 +269,11 @@ impl<'a> Scratch<'a> {
 
     /// Counts the accesses of the steps in the group's keyspace, where eviction looks at them.
     fn count_accesses(&self, part: &ParsedPart<'_>, ctx: &ReadContext<'_>) {
-        for found in part.entries(self.own.iter().copied(), ctx.keyspace, ctx.now_ms) {
-            merge_access(&self.keyspace, ctx.keyspace, ctx.clock, found);
+        for keys in self.own.chunks(LOOK_AHEAD) {
+            (ctx.keyspace).prefetch(keys.iter().map(|key| (part.databases.start, *key)));
+            for found in part.entries(keys.iter().copied(), ctx.keyspace, ctx.now_ms) {
+                merge_access(&self.keyspace, ctx.keyspace, ctx.clock, found);
+            }
         }
     }
 

@@ -4,13 +4,14 @@
 //! so what is left of a quota is its bound on the growth within one entry.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::iter::once;
 use std::sync::Arc;
 
 use bailiwick_authority::transactions::{CallReply, Key, KeyCall, TimeFloor, TransactionId};
 use bailiwick_frame::{Protocol, ReplyRef};
 use bailiwick_ids::{Feature, GroupId};
+use bailiwick_keyspace::key_maps::MapByKey;
 use bailiwick_keyspace::{Entry, Keyspace, NewValue, PageNeeds};
 
 use super::logged_calls::CallLog;
@@ -42,7 +43,7 @@ pub(super) struct ShardSource<'a> {
 
 /// What the calls so far have used and done.
 struct ShardCopies {
-    keys: HashMap<Key, CopiedKey>,
+    keys: MapByKey<Key, CopiedKey>,
     /// For each shard; created with its first key.
     sandboxes: Vec<Option<Box<Sandbox>>>,
     logs: Vec<CallLog>,
@@ -97,7 +98,7 @@ impl<'a> ShardSource<'a> {
         floor: TimeFloor,
     ) -> Self {
         let copies = ShardCopies {
-            keys: HashMap::new(),
+            keys: MapByKey::default(),
             sandboxes: shards.iter().map(|_| None).collect(),
             logs: shards.iter().map(|_| CallLog::default()).collect(),
             logged_bytes: 0,

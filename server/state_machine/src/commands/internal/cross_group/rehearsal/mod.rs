@@ -27,13 +27,13 @@ use bailiwick_authority::transactions::{
 };
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_ids::{Feature, GroupId, Level};
+use bailiwick_keyspace::key_maps::MapByKey;
 use bailiwick_keyspace::{Entry, Keyspace};
 
 pub(super) use try_command::try_calls;
 pub use view::GroupView;
 
 use super::calls::parse_call;
-use super::key_hashing::MapByKey;
 use super::part::PartStep;
 use super::router::CallRouter;
 use super::sandbox::{INPUT, Sandbox};

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_authority::transactions::{CallReply, Key, KeyCall, MANY_KEYS};
 use bailiwick_ids::GroupId;
+use bailiwick_keyspace::key_maps::{MapByKey, SetOfKeys};
 use bailiwick_keyspace::{Keyspace, TimeShift, catch_damage};
 
 use super::guesses::{TriedCursor, first_guess};
@@ -14,7 +15,6 @@ use crate::commands::CommandError;
 use crate::commands::internal::cross_group::calls::{
     CallSource, KeyPlace, Stop, is_listing_call, run_listing,
 };
-use crate::commands::internal::cross_group::key_hashing::{MapByKey, SetOfKeys};
 use crate::commands::internal::cross_group::sandbox::{Sandbox, load};
 use crate::commands::internal::cross_group::{KeyScope, reaches_any};
 use crate::commands::redis::script::too_many_steps;

@@ -1,4 +1,4 @@
-//! Hash tables for the keys of one transaction.
+//! Hash tables for the keys of transactions.
 //!
 //! A script can use hundreds of thousands of keys, and each of its commands looks them up in several
 //! tables. The standard library's hash function would take a tenth of that time.
@@ -8,12 +8,14 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) type MapByKey<K, V> = HashMap<K, V, SeededXxh3>;
-pub(super) type SetOfKeys<K> = HashSet<K, SeededXxh3>;
+/// A map whose keys are byte strings.
+pub type MapByKey<K, V> = HashMap<K, V, SeededXxh3>;
+/// A set of byte strings.
+pub type SetOfKeys<K> = HashSet<K, SeededXxh3>;
 
 /// Hashes byte strings. Clients choose the keys, so each table has a random seed.
-#[derive(Clone, Copy)]
-pub(super) struct SeededXxh3(u64);
+#[derive(Clone, Copy, Debug)]
+pub struct SeededXxh3(u64);
 
 impl Default for SeededXxh3 {
     fn default() -> Self {
@@ -30,6 +32,7 @@ impl BuildHasher for SeededXxh3 {
 }
 
 impl Hasher for SeededXxh3 {
+    #[inline]
     fn write(&mut self, bytes: &[u8]) {
         self.0 = xxh3_64_with_seed(bytes, self.0);
     }
