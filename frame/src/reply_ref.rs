@@ -99,7 +99,12 @@ impl<'a> ReplyRef<'a> {
 
     /// The text of the error at the start, if there is one.
     #[must_use]
+    #[inline]
     pub fn error(bytes: &'a [u8]) -> Option<&'a [u8]> {
+        // Most replies are none, and need not be parsed.
+        if !bytes.starts_with(b"-") {
+            return None;
+        }
         match Self::split(bytes)? {
             (Self::Error(text), _) => Some(text),
             _ => None,

@@ -6,29 +6,34 @@ use bailiwick_group::proposal::{Item, ProposalOutcome, TransactionStep};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys};
 use bailiwick_state_machine::state::replace_reply;
 
-use crate::request::{ItemSpan, RequestStep, TransactionRequest};
+use crate::request::RequestStep;
 use crate::split::{PartReply, merge};
 
-/// Appends the reply to an item, within the quota of its own client. `answer_step` gets the index of each
-/// of its steps.
-pub(crate) fn write_item(
-    request: &TransactionRequest<'_>,
-    span: &ItemSpan<'_>,
+/// Appends the reply to an item, within the quota of its own client. `answer_step` gets each of its
+/// `steps`, in order.
+#[inline]
+pub(crate) fn write_item<'a>(
+    (item, protocol): (&Item, Protocol),
+    mut steps: impl Iterator<Item = RequestStep<'a>>,
     outcome: &mut ProposalOutcome,
-    mut answer_step: impl FnMut(usize, &mut Encoder<'_>) -> Option<(CommandRef, CommandError)>,
+    mut answer_step: impl FnMut(RequestStep<'a>, &mut Encoder<'_>) -> Option<(CommandRef, CommandError)>,
 ) {
-    span.item.confirm(&mut outcome.replies);
-    if span.item.is_write() {
+    item.confirm(&mut outcome.replies);
+    if item.is_write() {
         outcome.room.owe(outcome.replies.len());
     }
     let (start, quota) = (outcome.replies.len(), outcome.room.quota(false));
-    let out = &mut Encoder::limited(&mut outcome.replies, request.protocol, &quota);
-    let mut steps = span.steps.clone();
+    let out = &mut Encoder::limited(&mut outcome.replies, protocol, &quota);
+    let mut only_reads = true;
     let mut write_next = |out: &mut Encoder<'_>| {
-        let failure = steps.next().and_then(|step| answer_step(step, out));
-        outcome.failures.extend(failure);
+        if let Some(step) = steps.next() {
+            only_reads &= step.only_reads();
+            if let Some(failure) = answer_step(step, out) {
+                outcome.failures.push(failure);
+            }
+        }
     };
-    match span.item {
+    match item {
         Item::Transaction(transaction) => {
             out.array(transaction.steps.len());
             for step in &transaction.steps {
@@ -41,7 +46,7 @@ pub(crate) fn write_item(
         _ => write_next(out),
     }
     if out.is_cut() {
-        let error = match request.steps_in(span).iter().all(|it| it.only_reads()) {
+        let error = match only_reads {
             true => CommandError::REPLY_TOO_LONG,
             false => CommandError::REPLY_DROPPED,
         };

@@ -75,10 +75,12 @@ impl Proposal {
         }
         request.buffer.clear();
         request.requests.clear();
+        request.serials.clear();
         *request = ProposalRequest {
             buffer: take(&mut request.buffer),
             requests: take(&mut request.requests),
             items: take(&mut request.items),
+            serials: take(&mut request.serials),
             ..ProposalRequest::default()
         };
         outcome.ask_again();

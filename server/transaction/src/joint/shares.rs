@@ -12,7 +12,7 @@ use bailiwick_state_machine::commands::CommandError;
 
 use crate::fit::BatchFit;
 use crate::reply::{write_item, write_step};
-use crate::request::{RequestStep, TransactionRequest, steps_of};
+use crate::request::{RequestStep, steps_of};
 use crate::split::{PartReply, by_place, words_for};
 
 /// The items of a proposal as ordinary proposals for their groups, and how their replies fit together.
@@ -53,57 +53,79 @@ struct PartCursor<'a> {
 impl Shares {
     /// Divides a proposal that [fits](crate::fit()) as a whole, and has no central steps.
     pub(crate) fn of(whole: &Proposal, fit: &BatchFit) -> Self {
-        let (mut shares, mut key_groups) = (Self::default(), fit.key_groups.iter().copied());
+        let (mut shares, mut key_groups) = (Self::default(), &fit.key_groups[..]);
         let mut keys = Vec::new();
         shares.pieces.reserve(fit.steps);
         for item in &whole.request.items {
             shares.sharing.clear();
             shares.items += 1;
             for step in steps_of(&whole.request, item) {
-                keys.clear();
-                keys.extend(step.command.keys.indexes(step.args).zip(&mut key_groups));
-                shares.add_step(&mut keys, whole, item, step);
+                let indexes = || step.command.keys.indexes(step.args);
+                let groups = key_groups.split_off(..indexes().count());
+                match groups.expect("each key has a group") {
+                    [group, others @ ..] if others.iter().all(|it| it == group) => {
+                        let part = shares.part_for(*group, whole, fit);
+                        shares.add_words(part, item, step, step.args.iter());
+                        shares.add_piece(part, shares.keys.len());
+                    }
+                    groups => {
+                        keys.clear();
+                        keys.extend(indexes().zip(groups.iter().copied()));
+                        for own in by_place(&mut keys, |it| it.1) {
+                            let part = shares.part_for(own[0].1, whole, fit);
+                            shares.add_divided(part, item, step, own);
+                        }
+                    }
+                }
                 shares.steps += 1;
             }
         }
         shares
     }
 
-    fn add_step(
+    /// Adds a step for only these of its keys to a part.
+    fn add_divided(
         &mut self,
-        keys: &mut [(usize, GroupId)],
-        whole: &Proposal,
+        part: usize,
         item: &Item,
         step: RequestStep<'_>,
+        keys: &[(usize, GroupId)],
     ) {
-        let count = keys.len();
-        for own in by_place(keys, |it| it.1) {
-            let (part, first) = (self.part_for(own[0].1, whole), self.keys.len());
-            if own.len() == count {
-                self.add_words(part, item, step, step.args.iter());
-            } else {
-                let words = words_for(&step.command, step.args, own.iter().map(|it| it.0));
-                self.add_words(part, item, step, words);
-                self.keys.extend(own.iter().map(|it| it.0));
-            }
-            self.pieces.push(StepPiece {
-                step: self.steps,
-                part,
-                keys: first..self.keys.len(),
-            });
-        }
+        let (indexes, first_key) = (keys.iter().map(|it| it.0), self.keys.len());
+        let words = words_for(&step.command, step.args, indexes.clone());
+        self.add_words(part, item, step, words);
+        self.keys.extend(indexes);
+        self.add_piece(part, first_key);
     }
 
-    fn part_for(&mut self, group: GroupId, whole: &Proposal) -> usize {
-        if let Some(part) = self.groups.iter().position(|it| *it == group) {
-            return part;
-        }
+    fn add_piece(&mut self, part: usize, first_key: usize) {
+        self.pieces.push(StepPiece {
+            step: self.steps,
+            part,
+            keys: first_key..self.keys.len(),
+        });
+    }
+
+    #[inline]
+    fn part_for(&mut self, group: GroupId, whole: &Proposal, fit: &BatchFit) -> usize {
+        let known = self.groups.iter().position(|it| *it == group);
+        known.unwrap_or_else(|| self.add_part(group, whole, fit))
+    }
+
+    /// Begins the part of a group, with room for what its share of the keys is likely to take.
+    fn add_part(&mut self, group: GroupId, whole: &Proposal, fit: &BatchFit) -> usize {
+        let keys = fit.key_groups.iter().filter(|it| **it == group).count();
+        let (items, bytes) = (keys.min(fit.items), fit.bytes / fit.key_groups.len() * keys);
         let (mut part, asked) = (Proposal::spare(whole.mailbox.clone(), 0), &whole.request);
         let request = &mut part.request;
         (request.target, request.protocol) = (group.into(), asked.protocol);
         (request.author, request.client) = (asked.author, asked.client);
         request.users.clone_from(&asked.users);
         request.wants_ends = true;
+        request.buffer.reserve(bytes);
+        request.items.reserve(items);
+        request.serials.reserve(items);
+        part.outcome.ends.reserve(items);
         self.parts.push(part);
         self.groups.push(group);
         self.groups.len() - 1
@@ -152,18 +174,20 @@ impl Shares {
         }
         let mut cursors = Vec::from_iter(parts.iter().map(|it| PartCursor::new(&it.outcome)));
         let items = whole.request.items.len();
-        let request = TransactionRequest::of(&whole.request);
-        let (mut pieces, mut replies) = (self.pieces.into_iter().peekable(), Vec::new());
-        for span in &request.items {
-            write_item(&request, span, &mut whole.outcome, |step, out| {
+        let (request, protocol) = (&whole.request, whole.request.protocol);
+        let (mut by_step, mut replies) =
+            (self.pieces.chunk_by(|a, b| a.step == b.step), Vec::new());
+        for item in &request.items {
+            let steps = steps_of(request, item);
+            write_item((item, protocol), steps, &mut whole.outcome, |step, out| {
                 replies.clear();
-                while let Some(StepPiece { part, keys, .. }) = pieces.next_if(|it| it.step == step)
-                {
-                    let reply = cursors[part].next_reply(span.item, request.protocol);
-                    let keys = self.keys[keys].to_vec();
+                // Each step has a piece, since one without keys would be central.
+                for piece in by_step.next().unwrap_or_default() {
+                    let reply = cursors[piece.part].next_reply(item, protocol);
+                    let keys = self.keys[piece.keys.clone()].to_vec();
                     replies.push(PartReply { keys, reply });
                 }
-                write_step(request.steps[step], &replies, out)
+                write_step(step, &replies, out)
             });
         }
         whole.outcome.answered = items;

@@ -9,7 +9,7 @@ use bailiwick_state_machine::commands::{CommandError, JointResult, JointStep, Jo
 use crate::access::GroupAccess;
 use crate::hints::ScriptHints;
 use crate::reply::{write_item, write_step};
-use crate::request::{TransactionRequest, steps_of};
+use crate::request::steps_of;
 use crate::split::PartReply;
 
 /// Copies the steps of proposals that [fit](crate::fit()) as a whole, and have one protocol. The
@@ -71,15 +71,15 @@ pub(crate) fn answer<'p>(
             whole.fail(&CommandError::UNCERTAIN);
             continue;
         }
-        let (request, outcome) = (TransactionRequest::of(&whole.request), &mut whole.outcome);
+        let (request, outcome) = (&whole.request, &mut whole.outcome);
         outcome.answered = request.items.len();
-        for (item, span) in request.items.iter().enumerate() {
-            let mut last = 0;
-            write_item(&request, span, outcome, |step, out| {
+        for (item, asked) in request.items.iter().enumerate() {
+            let (mut last, steps) = (0, steps_of(request, asked));
+            write_item((asked, request.protocol), steps, outcome, |step, out| {
                 let (index, reply) = replies.next().expect("each step has a reply");
                 last = index;
                 let keys = Vec::new();
-                write_step(request.steps[step], &[PartReply { keys, reply }], out)
+                write_step(step, &[PartReply { keys, reply }], out)
             });
             while let Some((_, call)) = denied.next_if(|it| it.0 <= last) {
                 outcome.denied.push((item, call.clone()));

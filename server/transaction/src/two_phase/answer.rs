@@ -132,11 +132,14 @@ pub(super) fn write_replies(
         });
     let (mut cursors, mut parts) = (Vec::from_iter(cursors), Vec::<PartReply<&[u8]>>::new());
     for span in &request.items {
-        write_item(request, span, outcomes[span.proposal], |step, out| {
+        let (item, steps) = ((span.item, request.protocol), request.steps_in(span));
+        let (mut indexes, outcome) = (span.steps.clone(), &mut *outcomes[span.proposal]);
+        write_item(item, steps.iter().copied(), outcome, |step, out| {
+            let index = indexes.next()?;
             parts.clear();
             for cursor in &mut cursors {
                 while let [planned, rest @ ..] = cursor.steps
-                    && planned.step == step
+                    && planned.step == index
                 {
                     cursor.steps = rest;
                     if let Some(range) = cursor.ranges.next() {
@@ -149,7 +152,7 @@ pub(super) fn write_replies(
                 }
             }
             parts.sort_by_key(|part| part.keys.first().copied());
-            write_step(request.steps[step], &parts, out)
+            write_step(step, &parts, out)
         });
     }
 }
