@@ -23,6 +23,14 @@ pub(crate) fn read_bytes(pid: u32) -> f64 {
     io_counter(pid, "rchar")
 }
 
+/// The memory of all processes of the machine, without files. Unlike the figures of single processes,
+/// it counts the pages that a forked child shares once, and reading it holds up nobody.
+pub(crate) fn anonymous_bytes() -> f64 {
+    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let kib = info_field(&text, "AnonPages").map(|it| it.trim_end_matches("kB").trim());
+    kib.and_then(|it| it.parse().ok()).unwrap_or(f64::NAN) * 1024.0
+}
+
 fn io_counter(pid: u32, name: &str) -> f64 {
     let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     let bytes = info_field(&text, name).and_then(|it| it.trim().parse().ok());
@@ -64,6 +72,7 @@ mod tests {
         assert!(threads_at_work(std::process::id()).contains(&true));
         assert!(threads_at_work(u32::MAX).is_empty());
         assert!(written_bytes(u32::MAX).is_nan());
+        assert!(anonymous_bytes() > 0.0);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::admin::Admin;
 use crate::interrupt;
 use crate::load::{Generator, LoadOutcome, LoadSpec};
+use crate::procfs::anonymous_bytes;
 use crate::schedule::Stop;
 use crate::servers::Server;
 use crate::stats::quantile_us;
@@ -88,6 +89,44 @@ pub(crate) fn maximum_per_s(spec: LoadSpec, window: Duration) -> Result<f64> {
     let maximum = generator.run(&Stop::After(window))?.operations_per_s();
     eprintln!("maximum: {maximum:.0}/s");
     Ok(maximum)
+}
+
+/// Has Redis replace its log by a snapshot, which its saves do not.
+///
+/// # Errors
+/// If it refuses, or does not answer.
+pub(crate) fn rewrite_log(server: &Server) -> Result<()> {
+    let mut admin = Admin::connect(server.address())?;
+    if admin.info("persistence", "aof_enabled")?.as_deref() == Some("1") {
+        admin.ask(&["BGREWRITEAOF"])?;
+        while admin
+            .info("persistence", "aof_rewrite_in_progress")?
+            .as_deref()
+            == Some("1")
+        {
+            interrupt::check()?;
+            thread::sleep(SAVE_POLL);
+        }
+    }
+    Ok(())
+}
+
+/// Does some work, and also returns the peak of the machine's [`anonymous_bytes`] meanwhile.
+pub(crate) fn with_peak_memory<T>(work: impl FnOnce() -> T) -> (T, f64) {
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let watcher = scope.spawn(|| {
+            let mut peak_bytes = anonymous_bytes();
+            while !is_over.load(Ordering::Relaxed) {
+                thread::sleep(SAVE_POLL);
+                peak_bytes = peak_bytes.max(anonymous_bytes());
+            }
+            peak_bytes
+        });
+        let outcome = work();
+        is_over.store(true, Ordering::Relaxed);
+        (outcome, watcher.join().expect("it only reads a file"))
+    })
 }
 
 /// Saves again and again for at least that long; how many saves that were.

@@ -29,6 +29,8 @@ use crate::tls::Tls;
 
 /// A server that has not answered PING by then will not.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a server that has to load its keys.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 const READY_POLL: Duration = Duration::from_millis(10);
 
 /// A free port may be taken by somebody else before the server binds it; then try another.
@@ -187,8 +189,8 @@ pub(crate) struct Server {
     address: SocketAddr,
     /// A second port, for load with TLS.
     tls: Option<(SocketAddr, Arc<Tls>)>,
-    /// Held for its drop, which removes the directory, after the process is gone.
-    _dir: TempDir,
+    /// Its drop removes the directory, after the process is gone.
+    dir: TempDir,
 }
 
 impl Server {
@@ -255,6 +257,34 @@ impl Server {
             "the program given as Valkey reports no valkey_version; name a valkey-server"
         );
         Ok(self)
+    }
+
+    /// Kills the server and starts it again. Returns the time from that start until it has answered a
+    /// GET of one of its keys, all of which must be strings, with a value.
+    ///
+    /// # Errors
+    /// As `start`, or if the key is lost.
+    pub(crate) fn time_restart(
+        self,
+        binaries: &Binaries,
+        kind: Kind,
+        class: Class,
+    ) -> Result<Duration> {
+        let key = Admin::connect(self.address)?.ask(&["RANDOMKEY"])?;
+        self.process.kill();
+        let dir = self.dir.path();
+        let command = binaries.command(kind, class, self.address.port(), &dir.join(DATA_DIRECTORY));
+        let start = Instant::now();
+        let mut process = Process::spawn(self.name, command, &dir.join(OUTPUT_FILE))?;
+        loop {
+            interrupt::check()?;
+            process.check_alive()?;
+            match Admin::connect(self.address).and_then(|mut admin| admin.ask(&["GET", &key])) {
+                Ok(_) => return Ok(start.elapsed()),
+                Err(error) if start.elapsed() > LOAD_TIMEOUT => return Err(process.explain(error)),
+                Err(_) => std::thread::sleep(READY_POLL),
+            }
+        }
     }
 
     pub(crate) fn name(&self) -> &'static str {
@@ -332,7 +362,7 @@ impl Server {
         command: impl Fn(u16, &Path) -> Result<Command>,
     ) -> Result<Self> {
         let dir = temp_dir_in(parent_dir)?;
-        let data = dir.path().join("data");
+        let data = dir.path().join(DATA_DIRECTORY);
         std::fs::create_dir(&data)?;
         let free = free_addresses(2)?;
         let (address, tls_address) = (free[0], free[1]);
@@ -346,7 +376,7 @@ impl Server {
             process,
             address,
             tls: tls.map(|tls| (tls_address, tls.clone())),
-            _dir: dir,
+            dir,
         };
         server.wait_until_ready()?;
         Ok(server)
@@ -375,6 +405,7 @@ impl Server {
 }
 
 const OUTPUT_FILE: &str = "output";
+const DATA_DIRECTORY: &str = "data";
 
 #[cfg(test)]
 mod tests {
