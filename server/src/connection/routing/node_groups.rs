@@ -65,12 +65,6 @@ pub(crate) struct NodeGroups {
 }
 
 impl NodeGroups {
-    /// Whether this node has no others, and leads the group. That spares the questions about members.
-    fn is_own_shard(&self, group: GroupId) -> bool {
-        let replicas = &self.worker.node.core.group_replicas;
-        self.is_lone() && replicas.get(group).is_some_and(|it| it.standing().leads())
-    }
-
     /// For the client of this request.
     pub(crate) fn new(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
         Self {
@@ -292,7 +286,7 @@ impl GroupAccess for NodeGroups {
             .get(group)
             .is_some_and(|it| it.standing().leads())
         {
-            _ if !self.is_own_shard(group) && !core.is_in_region(group) => Distance::Far,
+            _ if !core.is_in_region(group) => Distance::Far,
             true => Distance::Here,
             false => Distance::Near,
         }
@@ -300,8 +294,7 @@ impl GroupAccess for NodeGroups {
 
     fn seems_lost(&self, group: GroupId) -> bool {
         let node = &self.worker.node;
-        !self.is_own_shard(group) && node.core.seems_lost(group)
-            || node.silent_groups.read().contains(&group)
+        node.core.seems_lost(group) || node.silent_groups.read().contains(&group)
     }
 
     fn feeds_jointly(&self) -> bool {
